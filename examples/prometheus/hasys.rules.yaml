@@ -28,6 +28,11 @@ groups:
         for: 4h
         labels: {severity: warning}
         annotations: {summary: "Automatic failover of {{ $labels.group }} is paused; run 'hasys resume {{ $labels.group }}'"}
+      - alert: HasysInMaintenance
+        expr: max by (job, group) (hasys_group_maintenance) == 1
+        for: 4h
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.group }} is still in maintenance mode; run 'hasys maintenance status'"}
       - alert: HasysCannotFence
         expr: min by (job, node) (hasys_guard_armed) == 0
         for: 1m

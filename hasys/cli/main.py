@@ -173,6 +173,12 @@ COMMANDS = {
         msg("help_summary.resume", "Re-enable automatic failover for a group."),
         _OPERATE,
     ),
+    "maintenance": LazyCommand(
+        "hasys.cli.commands.maintenance",
+        "maintenance",
+        msg("help_summary.maintenance", "Suspend restarts and failovers while you work on a service."),
+        _OPERATE,
+    ),
     "drain": LazyCommand(
         "hasys.cli.commands.operations",
         "drain",

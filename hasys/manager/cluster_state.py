@@ -77,7 +77,8 @@ def problem_level(view: api.GroupView) -> int | None:
         return None
     if view.phase != "Running":
         return 2 if view.phase == "Degraded" else 3
-    return 0 if view.redundant and not view.paused and view.failover_mode != "Manual" else 1
+    is_automatic = not (view.paused or view.in_maintenance) and view.failover_mode != "Manual"
+    return 0 if view.redundant and is_automatic else 1
 
 
 class ClusterState:

@@ -20,7 +20,10 @@ from hasys.model.coded_messages import msg
 BASE_LEVEL = 1
 """The level of a version that does not report one."""
 
-_OPERATION_LEVELS = {"Fence": 2, "RestartProcess": 2, "Stop": 6, "Start": 6, "Cancel": 8, "Restart": 10}
+_OPERATION_LEVELS = {
+    "Fence": 2, "RestartProcess": 2, "Stop": 6, "Start": 6, "Cancel": 8, "Restart": 10, "StartMaintenance": 20,
+    "EndMaintenance": 20,
+}  # fmt: skip
 
 ROUTINE_OPERATIONS = 20
 """The cluster supports maintenance mode, the comparison of nodes and the other features that levels.md lists."""

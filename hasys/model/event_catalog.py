@@ -180,6 +180,30 @@ _REASONS = (
         meaning="The group's failover mode applies again.",
     ),
     EventReason(
+        "GroupMaintenanceStarted", N, "{group} is in maintenance mode: {cause}",
+        meaning="hasys does not restart the group's services or move the group by itself, and its monitors are "
+        "suspended.",
+        advice="Run `hasys maintenance off GROUP` when the work is finished.",
+    ),
+    EventReason(
+        "GroupMaintenanceEnded", N, "{group} is no longer in maintenance mode: {cause}",
+        meaning="hasys adopts the services that are running and starts the others.",
+    ),
+    EventReason(
+        "NodeMaintenanceStarted", N, "{node} is in maintenance mode: {cause}",
+        meaning="The groups on the node are in maintenance mode, and no other group moves to the node.",
+        advice="Run `hasys maintenance off NODE` when the work is finished.",
+    ),
+    EventReason(
+        "NodeMaintenanceEnded", N, "{node} is no longer in maintenance mode: {cause}",
+        meaning="hasys supervises the groups on the node again, and the node can take other groups.",
+    ),
+    EventReason(
+        "RestartDeferred", N, "{resource} is not restarted: {cause}",
+        meaning="A service stopped in maintenance mode, or a package upgrade stopped it. hasys starts it when the "
+        "maintenance or the upgrade ends, unless it is running by then.",
+    ),
+    EventReason(
         "MoveTurnedBack", W, "{group} stays on {node}: {cause}",
         meaning="A switchover was rolled back because a disk could not be released within the stop timeout. The other "
         "resources had stopped, and are restarted on the same node.",

@@ -27,6 +27,8 @@ class OperationType(StrEnum):
     START = "Start"
     RESTART = "Restart"
     CANCEL = "Cancel"
+    START_MAINTENANCE = "StartMaintenance"
+    END_MAINTENANCE = "EndMaintenance"
     FENCE = "Fence"
     """Requested by the leader, not by an operator."""
 

@@ -211,6 +211,8 @@ class NodeRecord:
     The leader then cannot assume that the disks of the unreachable node are free.
     """
     reboot: Reboot | None = None
+    maintenance: str = ""
+    """Who put the node in maintenance mode, and why. Empty if it is not in maintenance mode."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,6 +235,8 @@ class GroupRecord:
     paused: bool = False
     paused_until: int = 0
     """The time at which the pause expires, in seconds since 1970. 0 if it does not expire."""
+    maintenance: str = ""
+    """Who put the group itself in maintenance mode, and why. See :mod:`hasys.placement.maintenance`."""
     starts_at: int = 0
     """The time at which a stopped group starts automatically, in seconds since 1970. 0 if it does not."""
     failures: Mapping[str, GroupFailureRecord] = field(default_factory=dict)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState, Phase
-from hasys.placement import farms, group_dependencies, network_fault_failover, node_selection
+from hasys.placement import farms, group_dependencies, maintenance, network_fault_failover, node_selection
 from hasys.placement.node_conditions import condition_of
 from hasys.placement.role_table_outcomes import FORGET_FAILURES_SECONDS
 
@@ -31,6 +31,8 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
         return STOPPING
     if state is not NodeState.READY:
         return state.value
+    if maintenance.explain_node_maintenance(node, view):
+        return NodeState.NOT_READY.value
     if network_fault_failover.fault_blocking_all_clients(
         group, node, view
     ) is not None or node_selection.find_preflight_problem(node, group, view):

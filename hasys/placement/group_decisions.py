@@ -18,6 +18,7 @@ from hasys.placement import (
     farm_relays,
     farms,
     group_dependencies,
+    maintenance,
     network_fault_failover,
     post_failover_reboot,
     pre_switchover_sync,
@@ -179,6 +180,8 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
             Phase.DEGRADED,
             join_texts("; ", (concat(resource.name, ": ", resource.message) for resource in degraded)),
         )
+    if phase_override is None and phase is Phase.STARTING and _is_stopped_for_maintenance(builder, name):
+        phase, reason = Phase.DEGRADED, maintenance.explain_maintenance(group, builder.view)
     is_new_phase = phase is not group.phase
     pruned = group.assignment.without_released_holders(group.seen.may_hold)
     if (is_new_phase or phase not in _TRANSITIONAL_PHASES) and pruned != group.assignment and not group.deleting:
@@ -189,6 +192,13 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # The other instances serve.
     if is_new_phase and phase in _PHASE_EVENTS and not is_reported_by_farm:
         builder.add_group_event(name, _PHASE_EVENTS[phase], node=group.assignment.node, cause=reason)
+
+
+def _is_stopped_for_maintenance(builder: DecisionBuilder, name: str) -> bool:
+    """Return whether a group without running resources was stopped in maintenance mode, and so is not starting."""
+    group = builder.groups[name]
+    has_run = group.phase in (Phase.RUNNING, Phase.DEGRADED) and not builder.has_new_epoch(name)
+    return has_run and bool(maintenance.explain_maintenance(group, builder.view))
 
 
 def _schedule_holder_checks(builder: DecisionBuilder, name: str) -> None:

@@ -16,6 +16,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, phase_of
+from hasys.placement.maintenance import explain_maintenance
 
 RECONNECT_GRACE_SECONDS = 30.0
 """The time that a group has to reconnect to a dependency. Monitor failures do not count against its node until then."""
@@ -55,7 +56,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if (
         group.phase is Phase.FAILED
         and group.record.waits
-        and not (names or group.record.paused)
+        and not (names or group.record.paused or explain_maintenance(group, builder.view))
         and group.assignment.node
     ):
         builder.set_group_assignment(

@@ -12,7 +12,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import FaultLevel
 from hasys.model.placement_records import Phase
-from hasys.placement import directory_replica_eligibility, farms, network_fault_failover
+from hasys.placement import directory_replica_eligibility, farms, maintenance, network_fault_failover
 from hasys.placement.node_conditions import condition_of, is_manual_only_target
 
 
@@ -26,6 +26,8 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     condition = condition_of(info, view)
     if not condition.is_ready:
         return msg("placement.node_state", "{state}, {reason}", state=condition.state.value, reason=condition.reason)
+    if node != group.assignment.node and (reason := maintenance.explain_node_maintenance(node, view)):
+        return reason
     fault = network_fault_failover.fault_blocking_all_clients(group, node, view)
     if fault is not None:
         return fault.text

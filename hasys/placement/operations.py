@@ -19,6 +19,7 @@ from hasys.placement import (
     drains,
     fencing,
     group_dependencies,
+    maintenance,
     network_fault_failover,
     node_selection,
     pre_switchover_sync,
@@ -122,7 +123,8 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
 
 def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
     """Return why the operation's group or node does not exist or is not a valid target, or "" if it is valid."""
-    needs_group = op.type not in (*_NODE_OPERATIONS, OperationType.FENCE)
+    is_for_node = op.type in _NODE_OPERATIONS or (op.type in maintenance.OPERATION_TYPES and not op.group)
+    needs_group = not is_for_node and op.type is not OperationType.FENCE
     if needs_group:
         group = builder.groups.get(op.group)
         if group is None:
@@ -146,7 +148,7 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
             if op.node
             else msg("placement.node_not_specified", "no node is specified")
         )
-    if op.type in _NODE_OPERATIONS and not builder.nodes[op.node].runs_groups:
+    if is_for_node and not builder.nodes[op.node].runs_groups:
         return msg(
             "placement.node_is_witness",
             "{node} is a witness: {reason}",
@@ -648,4 +650,6 @@ _BEGIN_HANDLERS: dict[OperationType, Callable[[DecisionBuilder, Operation], str]
     OperationType.RESTART: rolling_restart.begin,
     OperationType.FENCE: fencing.begin,
     OperationType.CANCEL: scheduled_operations.cancel,
+    OperationType.START_MAINTENANCE: maintenance.set_mode,
+    OperationType.END_MAINTENANCE: maintenance.set_mode,
 }

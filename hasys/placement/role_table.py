@@ -14,7 +14,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import SEVERE_LEVEL
 from hasys.model.placement_records import NodeState, Phase
-from hasys.placement import failover_limits, network_fault_failover, node_selection
+from hasys.placement import failover_limits, maintenance, network_fault_failover, node_selection
 from hasys.placement.node_conditions import DISK_NOT_WRITABLE, STORE_UNREACHABLE, condition_of
 
 
@@ -103,8 +103,11 @@ FAULT_SITUATIONS = frozenset({S.LOST, S.GAVE_UP, S.CUT_OFF, S.NO_GATEWAY, S.NO_D
 
 
 def automation_policy_of(group: Group, view: ClusterView) -> AutomationPolicy:
-    """Return the group's policy. A pause overrides the failover mode, which in turn overrides the failover limit."""
-    if group.record.paused:
+    """Return the group's policy.
+
+    A pause or maintenance mode overrides the failover mode, which in turn overrides the failover limit.
+    """
+    if group.record.paused or maintenance.explain_maintenance(group, view):
         return AutomationPolicy.PAUSED
     if group.manual:
         return AutomationPolicy.MANUAL

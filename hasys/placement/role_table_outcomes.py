@@ -13,7 +13,14 @@ from functools import partial
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import GroupFailureRecord, Phase
-from hasys.placement import failback, failover_limits, group_dependencies, network_fault_failover, node_selection
+from hasys.placement import (
+    failback,
+    failover_limits,
+    group_dependencies,
+    maintenance,
+    network_fault_failover,
+    node_selection,
+)
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, phase_of
@@ -392,7 +399,7 @@ def explain_no_automatic_move(group: Group, view: ClusterView) -> str:
     policy = automation_policy_of(group, view)
     if policy is AutomationPolicy.LIMITED:
         return failover_limits.explain_limit(group)
-    return (
+    return maintenance.explain_maintenance(group, view) or (
         msg("placement.policy_paused", "the group is paused")
         if policy is AutomationPolicy.PAUSED
         else msg("placement.policy_manual", "the failover mode is Manual")
@@ -401,6 +408,8 @@ def explain_no_automatic_move(group: Group, view: ClusterView) -> str:
 
 def _await_manual_placement(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     last_cause = builder.groups[name].assignment.cause
+    if reason := maintenance.explain_maintenance(builder.groups[name], builder.view):
+        return Phase.STOPPED, concat(reason, "; ", last_cause) if last_cause else reason
     return Phase.STOPPED, (
         msg(
             "placement.unassigned_needs_operator",

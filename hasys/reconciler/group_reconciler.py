@@ -44,7 +44,7 @@ from hasys.reconciler.group_teardown import GroupReleaser
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.reconciler.work_queue import FORGET
-from hasys.resources.driver import Driver, DriverContext, ResourceInstance, State, TemporaryError
+from hasys.resources.driver import Driver, DriverContext, ResourceInstance, State, Supervision, TemporaryError
 from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
 from hasys.util.group_state_files import GroupState
 
@@ -120,6 +120,8 @@ class GroupReconciler:
         self._write_back = self._create_disk_flush()
         self.serving_epoch = 0
         """The epoch under which all resources came up here, or 0 if they have not."""
+        self.monitor_suspension = Supervision.NORMAL
+        """Why the group's monitors are suspended on this node, or ``NORMAL`` if they are not."""
 
     async def reconcile(self) -> float | None:
         """Take the next step towards the desired state.
@@ -131,9 +133,17 @@ class GroupReconciler:
         self.serving_epoch = self._epoch if self._has_fully_started_in_epoch() else 0
         if self.serving_epoch and not is_instance(self.name):
             self._reporter.report_interruptions(self._epoch, self._runners)
+        self._update_monitor_suspension()
         self._record_local_state()
         await self._farm_readiness.report_readiness(self._epoch if self._is_running else 0, self._runners.values())
         return PERMIT_RETRY_SECONDS if delay is None and self._failed_directories() else delay
+
+    def _update_monitor_suspension(self) -> None:
+        """Suspend the monitors together with supervision, and resume them once the stopped services are back."""
+        supervision = self._context.get_supervision(self.name) if self._is_running else Supervision.NORMAL
+        is_back = not self._is_running or all(runner.is_up or runner.has_given_up for runner in self._runners.values())
+        if supervision is not Supervision.NORMAL or is_back:
+            self.monitor_suspension = supervision
 
     def _record_local_state(self) -> None:
         """Record the group's local state, which ``hasys status`` reads when there is no quorum."""
@@ -158,6 +168,8 @@ class GroupReconciler:
 
     def _is_leaderless_retry_due(self) -> bool:
         """Return whether a directory has been failed for a while without a leader, which would order the retry."""
+        if self._context.get_supervision(self.name) is Supervision.MAINTENANCE:
+            return False
         if self._context.has_leader() or not self._failed_directories():
             self._retry_at = None
             return False
@@ -182,6 +194,10 @@ class GroupReconciler:
         runner = self._runners.get(name)
         if runner is None or runner.stopping or not runner.started:
             raise TemporaryError(msg("agent.resource_not_running", "{name} is not running on this node", name=name))
+        if self._context.get_supervision(self.name) is not Supervision.NORMAL:
+            raise TemporaryError(
+                msg("agent.restart_suspended", "restarts are suspended for maintenance or a package upgrade")
+            )
         runner.stop(force=False)
         self._context.wake(self.name)
         return msg("agent.resource_restarting", "restarting {name}", name=name)
@@ -552,6 +568,7 @@ class GroupReconciler:
             record_event=lambda reason, cause, took=None: context.reporter.record_event(
                 reason, ref, epoch, cause, took
             ),
+            get_supervision=lambda: context.get_supervision(self.name),
         )
         return context.create_driver(resource, driver_context)
 

@@ -80,6 +80,7 @@ class GroupReporter:
             and runner.started
             and not runner.stopping
             and runner.driver.condition.state is State.STOPPED
+            and not runner.driver.condition.message
             and (resource.status.node, resource.status.epoch) == (self._context.node, epoch)
         )
 

@@ -58,6 +58,7 @@ from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby_readiness import StandbyReadiness
 from hasys.reconciler.store_client import StoreClient, merge_initial_listing
+from hasys.reconciler.supervision import SupervisionTracker
 from hasys.reconciler.two_node_standby_groups_sender import StandbyGroupsSender
 from hasys.reconciler.virtual_ip_index import AddressIndex
 from hasys.reconciler.work_queue import FORGET, WorkQueue
@@ -73,6 +74,7 @@ from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.volume.mounts import MountManager
 from hasys.util import group_state_files
 from hasys.util.cancellation import UnexpectedExit, run_until_cancelled
+from hasys.util.package_holds import PackageHolds
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -248,12 +250,16 @@ class Agent:
             )
         )
         self.standby_sender.is_in_sync = directories.is_in_sync
+        self._supervision = SupervisionTracker(
+            config.name, self.cache, PackageHolds(config.run_dir), self.queue.wake_all
+        )
         self._context = NodeContext(
             node=config.name,
             cache=self.cache,
             guard=self.guard,
             registrar=registrar,
             reporter=self.reporter,
+            get_supervision=self._supervision.get,
             has_leader=lambda: self.guard.leader_uptime() > 0,
             record_state=partial(group_state_files.write, config.run_dir),
             cleaner=OrphanCleaner(
@@ -325,6 +331,7 @@ class Agent:
             "monitormanager": self.monitors.run,
             "standbyreadiness": self.readiness.run,
             "networkwatcher": self.networks.run,
+            "supervision": self._supervision.run,
             "reboothandler": self.reboot_handler.run,
             "drillscheduler": self.drill_scheduler.run,
             "quarantinereporter": self.quarantine_reporter.run,
@@ -397,7 +404,7 @@ class Agent:
         if group is None:
             group = self._groups[name] = GroupReconciler(name, self._context)
         delay = await group.reconcile()
-        self.monitors.reconcile(name, group.serving_epoch)
+        self.monitors.reconcile(name, group.serving_epoch, group.monitor_suspension)
         if delay == FORGET:
             del self._groups[name]
         return delay

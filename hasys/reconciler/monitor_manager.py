@@ -32,6 +32,7 @@ from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import AgentReport, StoreClient, set_reported_prose
 from hasys.resources import driver as resources_driver
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup
+from hasys.resources.driver import Supervision
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
@@ -43,6 +44,10 @@ METRICS_INTERVAL_SECONDS = 3.0
 """The interval between reports of live metrics."""
 CONFIRM_TIMEOUT_SECONDS, CONFIRM_RETRY_SECONDS = 0.5, 0.1
 """The timeout of one attempt to confirm this node's Node object, and the delay before the next attempt."""
+_SUSPENDED = {
+    Supervision.MAINTENANCE: msg("agent.monitor_in_maintenance", "suspended for maintenance"),
+    Supervision.PACKAGE_UPGRADE: msg("agent.monitor_in_upgrade", "suspended for a package upgrade"),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,10 +100,11 @@ class MonitorManager:
         self._confirmed_version = 0
         """The version of this node's Node object that was last confirmed to the leader."""
 
-    def reconcile(self, group: str, serving_epoch: int) -> None:
+    def reconcile(self, group: str, serving_epoch: int, suspension: Supervision = Supervision.NORMAL) -> None:
         """Start and stop the monitors of one group.
 
-        ``serving_epoch`` is the epoch under which it came up here, or 0.
+        ``serving_epoch`` is the epoch under which it came up here, or 0. Unless ``suspension`` is ``NORMAL``, none of
+        the monitors runs.
         """
         monitors = self._deps.cache.monitors(group)
         desired = {
@@ -106,12 +112,20 @@ class MonitorManager:
             for name, monitor in monitors.items()
             if (key := self._desired_task_key(group, monitor, serving_epoch)) is not None
         }
+        suspended: dict[str, tuple[str, int, int]] = {}
+        if suspension is not Supervision.NORMAL:
+            suspended, desired = desired, {}
         for owner, name in [running_key for running_key in self._running if running_key[0] == group]:
             if desired.get(name) != self._running[owner, name].key:
                 self._running.pop((owner, name)).scope.cancel()
                 self._metrics.pop((owner, name), None)
         for name, monitor in monitors.items():
-            if name not in desired:
+            if name in suspended:
+                ref, verdict = Ref("Monitor", group, name), Verdict(MonitorState.WAITING, _SUSPENDED[suspension])
+                self._deps.reporter.queue_status_if_changed(
+                    ref, self._to_result(verdict, suspended[name]), self._stored_result(ref)
+                )
+            elif name not in desired:
                 self._report_not_running(monitor)
             elif (group, name) not in self._running:
                 self._start(monitor, desired[name])

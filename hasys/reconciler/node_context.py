@@ -13,7 +13,7 @@ from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.interfaces import ReplicaManager
-from hasys.resources.driver import Driver, DriverContext
+from hasys.resources.driver import Driver, DriverContext, Supervision
 from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.util.group_state_files import GroupState
 
@@ -35,6 +35,7 @@ class NodeContext:
     wake: Callable[[str], None]
     on_group_start: Callable[[str], None] = lambda group: None
     """Called when a group begins to start on this node."""
+    get_supervision: Callable[[str], Supervision] = lambda group: Supervision.NORMAL
     has_leader: Callable[[], bool] = lambda: True
     record_state: Callable[[str, GroupState], bool] = lambda group, state: True
     """Records a group's state for ``hasys status`` to read without quorum. See :mod:`hasys.util.group_state_files`."""

@@ -15,6 +15,7 @@ from hasys.guard.protocol import StandbyGroup
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
+from hasys.reconciler.supervision import is_in_maintenance
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -38,14 +39,16 @@ class StandbyGroupsSender(ChangeSender):
         if not (self._cache.synced and self._guard.is_connected):
             return
         local = self._cache.nodes.get(self._node)
-        is_drained = local is not None and local.spec.drained
+        is_unavailable = local is not None and (local.spec.drained or bool(local.status.maintenance))
         epochs = (
             {}
-            if is_drained
+            if is_unavailable
             else {
                 name: epoch
                 for name, group in self._cache.groups.items()
-                if (epoch := takeover_epoch(group, self._node)) and self.is_in_sync(name)
+                if (epoch := takeover_epoch(group, self._node))
+                and self.is_in_sync(name)
+                and not is_in_maintenance(self._cache, name, group.status.assignment.node)
             }
         )
         groups = {name: StandbyGroup(epoch, self._post_lease_activity_seconds(name)) for name, epoch in epochs.items()}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from typing import ClassVar, TypeAlias
 
 from hasys.model.cluster_view import ResourceState
@@ -20,6 +21,16 @@ class PermanentError(HasysError):
 
 class TemporaryError(HasysError):
     """A failure that may resolve by itself, so the caller should retry."""
+
+
+class Supervision(Enum):
+    """The extent to which hasys currently restarts the services of a group on this node."""
+
+    NORMAL = auto()
+    PACKAGE_UPGRADE = auto()
+    """dpkg is running. A service that was stopped on purpose stays stopped, but one that crashed is restarted."""
+    MAINTENANCE = auto()
+    """The group or the node is in maintenance mode. No service is restarted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +157,7 @@ class DriverContext:
 
     The optional ``took`` argument is the duration in seconds that the event measures.
     """
+    get_supervision: Callable[[], Supervision] = lambda: Supervision.NORMAL
 
 
 class Driver(ABC):

@@ -1541,6 +1541,7 @@ class NodeView(_message.Message):
     CERTIFICATE_ENDS_FIELD_NUMBER: _builtins.int
     ADDRESSES_FIELD_NUMBER: _builtins.int
     LOST_FIELD_NUMBER: _builtins.int
+    MAINTENANCE_FIELD_NUMBER: _builtins.int
     SITE_FIELD_NUMBER: _builtins.int
     MESSAGE_CODE_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
@@ -1550,6 +1551,8 @@ class NodeView(_message.Message):
     """Ready | NotReady | Lost | Drained"""
     version: _builtins.str
     message: _builtins.str
+    maintenance: _builtins.str
+    """Who put the node in maintenance mode, and why. Otherwise empty."""
     site: _builtins.str
     """The node's site. If empty, it is the first site."""
     message_code: _builtins.str
@@ -1600,13 +1603,14 @@ class NodeView(_message.Message):
         certificate_ends: _timestamp_pb2.Timestamp | None = ...,
         addresses: _abc.Iterable[_builtins.str] | None = ...,
         lost: _abc.Iterable[Global___WayView] | None = ...,
+        maintenance: _builtins.str = ...,
         site: _builtins.str = ...,
         message_code: _builtins.str = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "guard", b"guard", "lease", b"lease"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "message", b"message", "message_code", b"message_code", "name", b"name", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "maintenance", b"maintenance", "message", b"message", "message_code", b"message_code", "name", b"name", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1788,6 +1792,8 @@ class GroupView(_message.Message):
     NODES_FIELD_NUMBER: _builtins.int
     RESOURCES_FIELD_NUMBER: _builtins.int
     PAUSED_FIELD_NUMBER: _builtins.int
+    MAINTENANCE_FIELD_NUMBER: _builtins.int
+    IN_MAINTENANCE_FIELD_NUMBER: _builtins.int
     MONITORS_FIELD_NUMBER: _builtins.int
     HINDERED_FIELD_NUMBER: _builtins.int
     ALONE_FIELD_NUMBER: _builtins.int
@@ -1814,6 +1820,10 @@ class GroupView(_message.Message):
     redundant: _builtins.bool
     reason: _builtins.str
     paused: _builtins.bool
+    maintenance: _builtins.str
+    """Who put the group in maintenance mode, and why. Otherwise empty."""
+    in_maintenance: _builtins.bool
+    """The group, or the node to which it is assigned, is in maintenance mode."""
     alone: _builtins.str
     """Why the group would not survive the loss of its node. Empty if it would."""
     stopped: _builtins.bool
@@ -1889,6 +1899,8 @@ class GroupView(_message.Message):
         nodes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         resources: _abc.Iterable[Global___ResourceView] | None = ...,
         paused: _builtins.bool = ...,
+        maintenance: _builtins.str = ...,
+        in_maintenance: _builtins.bool = ...,
         monitors: _abc.Iterable[Global___MonitorView] | None = ...,
         hindered: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         alone: _builtins.str = ...,
@@ -1909,7 +1921,7 @@ class GroupView(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "codes", b"codes", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "labels", b"labels", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "codes", b"codes", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

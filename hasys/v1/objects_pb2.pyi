@@ -774,6 +774,7 @@ class GroupStatus(_message.Message):
     PAUSED_FIELD_NUMBER: _builtins.int
     PAUSED_UNTIL_FIELD_NUMBER: _builtins.int
     PHASE_SINCE_FIELD_NUMBER: _builtins.int
+    MAINTENANCE_FIELD_NUMBER: _builtins.int
     FAILURES_FIELD_NUMBER: _builtins.int
     RESOURCES_VERSION_FIELD_NUMBER: _builtins.int
     FAILOVERS_FIELD_NUMBER: _builtins.int
@@ -793,6 +794,8 @@ class GroupStatus(_message.Message):
     reason: _builtins.str
     paused: _builtins.bool
     """An operator has turned automatic failover off."""
+    maintenance: _builtins.str
+    """Who put the group in maintenance mode, and why. Empty if nobody did; its node may still be in maintenance mode."""
     resources_version: _builtins.int
     """The resource_version of the last change of the group's spec or of the spec of one of its resources."""
     alone: _builtins.str
@@ -850,6 +853,7 @@ class GroupStatus(_message.Message):
         paused: _builtins.bool = ...,
         paused_until: _timestamp_pb2.Timestamp | None = ...,
         phase_since: _timestamp_pb2.Timestamp | None = ...,
+        maintenance: _builtins.str = ...,
         failures: _abc.Mapping[_builtins.str, Global___StartFailure] | None = ...,
         resources_version: _builtins.int = ...,
         failovers: _abc.Iterable[_builtins.int] | None = ...,
@@ -867,7 +871,7 @@ class GroupStatus(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "directories", b"directories", "drill", b"drill", "farm", b"farm", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "assignment", b"assignment", "codes", b"codes", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "assignment", b"assignment", "codes", b"codes", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3587,6 +3591,7 @@ class NodeStatus(_message.Message):
     WATCHDOG_FIELD_NUMBER: _builtins.int
     CERTIFICATE_ENDS_FIELD_NUMBER: _builtins.int
     STAYS_UP_FIELD_NUMBER: _builtins.int
+    MAINTENANCE_FIELD_NUMBER: _builtins.int
     REBOOT_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     fence_confirmed: _builtins.bool
@@ -3602,6 +3607,8 @@ class NodeStatus(_message.Message):
     """Nothing resets the node if it has no leader and cannot release a disk, so its being unreachable does not free any
     disk.
     """
+    maintenance: _builtins.str
+    """Who put the node in maintenance mode, and why. Empty if it is not in maintenance mode."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -3641,12 +3648,13 @@ class NodeStatus(_message.Message):
         watchdog: _duration_pb2.Duration | None = ...,
         certificate_ends: _timestamp_pb2.Timestamp | None = ...,
         stays_up: _builtins.bool = ...,
+        maintenance: _builtins.str = ...,
         reboot: Global___NodeReboot | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "reboot", b"reboot", "state_since", b"state_since", "watchdog", b"watchdog"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "fence_boot_id", b"fence_boot_id", "fence_confirmed", b"fence_confirmed", "message", b"message", "networks", b"networks", "reboot", b"reboot", "shutdown_boot_id", b"shutdown_boot_id", "state", b"state", "state_since", b"state_since", "stays_up", b"stays_up", "version", b"version", "watchdog", b"watchdog"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "fence_boot_id", b"fence_boot_id", "fence_confirmed", b"fence_confirmed", "maintenance", b"maintenance", "message", b"message", "networks", b"networks", "reboot", b"reboot", "shutdown_boot_id", b"shutdown_boot_id", "state", b"state", "state_since", b"state_since", "stays_up", b"stays_up", "version", b"version", "watchdog", b"watchdog"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4311,6 +4319,9 @@ class OperationSpec(_message.Message):
         """Restarts a farm, node by node."""
         Cancel: OperationSpec._Type.ValueType  # 60
         """Cancels a scheduled operation or a restart."""
+        StartMaintenance: OperationSpec._Type.ValueType  # 70
+        """Puts either `group` or `node` in maintenance mode."""
+        EndMaintenance: OperationSpec._Type.ValueType  # 71
 
     class Type(_Type, metaclass=_TypeEnumTypeWrapper): ...
     Unspecified: OperationSpec.Type.ValueType  # 0
@@ -4333,6 +4344,9 @@ class OperationSpec(_message.Message):
     """Restarts a farm, node by node."""
     Cancel: OperationSpec.Type.ValueType  # 60
     """Cancels a scheduled operation or a restart."""
+    StartMaintenance: OperationSpec.Type.ValueType  # 70
+    """Puts either `group` or `node` in maintenance mode."""
+    EndMaintenance: OperationSpec.Type.ValueType  # 71
 
     TYPE_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int

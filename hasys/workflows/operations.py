@@ -37,6 +37,8 @@ _OPERATION_NAMES = {
     "Start": msg("operation_name.start", "start"),
     "Restart": msg("operation_name.restart", "restart"),
     "Cancel": msg("operation_name.cancel", "cancel"),
+    "StartMaintenance": msg("operation_name.start_maintenance", "start of maintenance"),
+    "EndMaintenance": msg("operation_name.end_maintenance", "end of maintenance"),
 }
 
 

@@ -12,7 +12,7 @@ const getNames = (actions: { name: string }[]) => actions.map((action) => action
 
 test('a running group offers switchover first, and a forced failover requires typing its name', () => {
   const actions = getActionsForGroup({})
-  expect(getNames(actions)).toEqual(['switchover', 'drill', 'pause', 'stop', 'force', 'resolve'])
+  expect(getNames(actions)).toEqual(['switchover', 'drill', 'pause', 'maintenance', 'stop', 'force', 'resolve'])
   expect(actions[0]?.choices).toEqual(['', 'n2'])
   expect(actions.find((action) => action.name === 'force')).toMatchObject({
     confirmationText: 'web',
@@ -41,9 +41,10 @@ test('withdrawing an accepted risk also withdraws the risks accepted after it', 
 test('a node can be drained, and confirmed as powered off only when it is lost', () => {
   const getActionsForNode = (overrides: MessageInitShape<typeof NodeViewSchema>) =>
     getNames(getNodeActions(create(NodeViewSchema, { name: 'n1', role: 'Voter', ...overrides })))
-  expect(getActionsForNode({ state: 'Ready' })).toEqual(['drain'])
-  expect(getActionsForNode({ state: 'Drained' })).toEqual(['undrain'])
-  expect(getActionsForNode({ state: 'Lost' })).toEqual(['drain', 'confirm'])
+  expect(getActionsForNode({ state: 'Ready' })).toEqual(['drain', 'maintenance'])
+  expect(getActionsForNode({ state: 'Drained' })).toEqual(['undrain', 'maintenance'])
+  expect(getActionsForNode({ state: 'Ready', maintenance: 'by kim' })).toEqual(['drain', 'endMaintenance'])
+  expect(getActionsForNode({ state: 'Lost' })).toEqual(['drain', 'maintenance', 'confirm'])
   expect(getActionsForNode({ state: 'Ready', role: 'Witness' })).toEqual([])
 })
 
@@ -53,6 +54,7 @@ test('every operation type is available in the UI', () => {
     {},
     { stopped: true, active: '' },
     { paused: true },
+    { maintenance: 'by kim' },
     { phase: 'Failed' },
     { seats: [{}] },
   ].flatMap(getActionsForGroup)
@@ -73,6 +75,7 @@ test('every action has an equivalent command', () => {
     'hasys switchover web --to n2',
     'hasys drill web --on n2',
     'hasys pause web',
+    'hasys maintenance on group/web',
     'hasys stop web',
     'hasys failover web --force --to n2',
     'hasys resolve web --node n2 --role active',

@@ -25,6 +25,7 @@ test('a group that serves without a quorum is not shown as down', () => {
 test('a paused or manual group cannot fail over automatically', () => {
   expect(canFailOver(makeGroup({}))).toBe(true)
   expect(canFailOver(makeGroup({ paused: true }))).toBe(false)
+  expect(canFailOver(makeGroup({ inMaintenance: true }))).toBe(false)
   expect(canFailOver(makeGroup({ failoverMode: 'Manual' }))).toBe(false)
 })
 

@@ -90,6 +90,7 @@ def _node_json(node: api.NodeView) -> dict[str, Any]:
         "addresses": list(node.addresses),
         **({"figures": _metrics_json(node.figures)} if node.HasField("figures") else {}),
         "networks": dict(node.networks),
+        **({"maintenance": node.maintenance} if node.maintenance else {}),
         "certificateEnds": format_time(node.certificate_ends) if node.HasField("certificate_ends") else "",
     }
 
@@ -146,6 +147,7 @@ def _group_json(group: api.GroupView) -> dict[str, Any]:
         "nodes": dict(sorted(group.nodes.items())),
         "hindered": dict(sorted(group.hindered.items())),
         "alone": group.alone,
+        **(pick_fields(group, "maintenance", "in_maintenance") if group.in_maintenance else {}),
         **({"drill": drill_json(group.drill)} if group.HasField("drill") else {}),
         **({"drillOverdue": True} if group.drill_overdue else {}),
         "resources": [_resource_json(resource) for resource in group.resources],

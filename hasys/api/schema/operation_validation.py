@@ -39,6 +39,7 @@ _TYPE_SPECIFIC_FIELDS: Mapping[
     "lasts": (pb.OperationSpec.Pause, pb.OperationSpec.Stop),
     "cancels": (pb.OperationSpec.Cancel,),
 }
+MAINTENANCE_TYPES = (pb.OperationSpec.StartMaintenance, pb.OperationSpec.EndMaintenance)
 _DRILL_COMMAND = ("hasys", "drill")
 _PROCESSES = ("store", "guard", "agent")
 
@@ -108,6 +109,8 @@ def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list
         faults.append(
             Fault(ref, "spec.group", msg("validation.run_with_group", "a command runs on a node: omit the group"))
         )
+    if spec.type in MAINTENANCE_TYPES and bool(spec.group) == bool(spec.node):
+        faults.append(Fault(ref, "spec.group", msg("validation.group_or_node", "specify either a group or a node")))
     if spec.type == pb.OperationSpec.RestartProcess:
         faults.extend(_check_process_restart(ref, spec))
     if sum(len(word.encode()) for word in spec.command) > MAX_COMMAND_BYTES:

@@ -18,14 +18,22 @@ from google.protobuf.message import Message
 from hasys.api.client.caller_certificate_identity import ADMIN, MANAGER, NODE, Caller
 from hasys.api.schema.errors import Denied, Fault, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref, copy_object, kind_of, ref_of, unwrap
-from hasys.api.schema.operation_validation import drilled_groups
+from hasys.api.schema.operation_validation import MAINTENANCE_TYPES, drilled_groups
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.schema.user_roles import Permissions, Role
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod
 from hasys.api.server.caller_permission_lookup import AccessIndex
 from hasys.api.server.editor_permissions import check_editor_changes
 from hasys.api.server.node_diagnostics_service import requested_monitor
-from hasys.api.server.permissions import DRILL, FORCED, UNSTORED_MONITOR, PermissionRule, Scope, rule_of
+from hasys.api.server.permissions import (
+    DRILL,
+    FORCED,
+    NODE_MAINTENANCE,
+    UNSTORED_MONITOR,
+    PermissionRule,
+    Scope,
+    rule_of,
+)
 from hasys.api.server.response_permission_filter import ResponseFilter
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
@@ -242,6 +250,8 @@ class Authorizer:
     def _operation_subject(self, spec: pb.OperationSpec) -> tuple[str, tuple[str, ...]]:
         if groups := drilled_groups(spec):
             return DRILL, groups
+        if spec.type in MAINTENANCE_TYPES and not spec.group:
+            return NODE_MAINTENANCE, self._groups_eligible_for_node(spec.node)
         type_value = pb.OperationSpec.Type.DESCRIPTOR.values_by_number.get(spec.type)
         if spec.type not in (pb.OperationSpec.Drain, pb.OperationSpec.Undrain):
             return type_value.name if type_value is not None else "", (spec.group,)

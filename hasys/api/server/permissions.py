@@ -64,6 +64,9 @@ FORCED = "with force"
 """The subject for an operation of any type that may lose data."""
 DRILL = "Run of a drill"
 """The subject for a command that drills groups and can do nothing else."""
+NODE_MAINTENANCE = "StartMaintenance or EndMaintenance of a node"
+"""The subject for the maintenance mode of a node. That of a group has the operation type as its subject."""
+_CHANGE_MAINTENANCE = msg("permission.maintenance", "start or end maintenance mode")
 DEFAULT_RULE = _admin_rule(msg("permission.default", "make this request"))
 """The rule for calls that the table does not list."""
 UNSTORED_MONITOR = "not stored yet"
@@ -106,6 +109,9 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Operations/Create", DRILL): _operation_rule(msg("permission.drill", "run drills"), node=NodeAccess.NO),
     ("Operations/Create", "Drain"): _operation_rule(msg("permission.drain", "drain nodes"), Scope.NODE),
     ("Operations/Create", "Undrain"): _operation_rule(msg("permission.undrain", "undrain nodes"), Scope.NODE),
+    ("Operations/Create", "StartMaintenance"): _operation_rule(_CHANGE_MAINTENANCE, node=NodeAccess.NO),
+    ("Operations/Create", "EndMaintenance"): _operation_rule(_CHANGE_MAINTENANCE, node=NodeAccess.NO),
+    ("Operations/Create", NODE_MAINTENANCE): _operation_rule(_CHANGE_MAINTENANCE, Scope.NODE),
     ("Operations/Create", "Failover"): _admin_rule(msg("permission.failover", "force a failover"), NodeAccess.ITSELF),
     ("Operations/Create", FORCED): _admin_rule(msg("permission.force", "force operations")),
     ("Operations/Create", "Resolve"): _admin_rule(msg("permission.resolve", "choose which replica's data to keep")),

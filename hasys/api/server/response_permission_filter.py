@@ -83,7 +83,7 @@ class ResponseFilter:
         if not self._can_view_all_groups and obj.HasField("node"):
             obj = copy_object(obj)
             obj.node.status.ClearField("reboot")
-            self.redact_fields(obj.node.status, "message")
+            self.redact_fields(obj.node.status, "message", "maintenance")
         return obj
 
     @property
@@ -188,7 +188,7 @@ def _filter_status(response_filter: ResponseFilter, response: api.StatusResponse
             filtered.groups[-1].role = str(response_filter.permissions.role_in_group(group.name))
     filtered.nodes.extend(response.nodes)
     for node in filtered.nodes:
-        response_filter.redact_fields(node, "message")
+        response_filter.redact_fields(node, "message", "maintenance")
         if node.HasField("guard"):
             response_filter.redact_fields(node.guard, "message")
         if node.HasField("figures"):

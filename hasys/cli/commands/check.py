@@ -61,6 +61,8 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
                 MonitoringPluginStatus.WARNING,
                 f"{group.name} would not survive the loss of its node: {group.alone or 'no other node'}",
             )
+        if group.in_maintenance:
+            yield MonitoringPluginStatus.WARNING, f"{group.name} is in maintenance mode"
         if group.paused:
             yield MonitoringPluginStatus.WARNING, f"{group.name}: automatic failover is paused"
         if group.drill.trouble:

@@ -179,7 +179,8 @@ def _node_row(node: api.NodeView, *, has_leader: bool) -> list[str | Text]:
             else _translated_text("none", "yellow")
         )
         guard = _guard_cell(node.guard)
-    message = get_prose(node, "message") or get_prose(node.guard, "message")
+    problem = get_prose(node, "message") or get_prose(node.guard, "message")
+    message = join_texts("; ", filter(None, (format_maintenance(node), problem)))
     return [
         Text(node.name, style="bold"),
         _translated_text(format_role_and_site(node)),
@@ -198,6 +199,17 @@ def _guard_cell(guard: api.GuardView) -> Text:
     return styled_state("armed") + Text("" if watchdog == "none" else f", {watchdog}")
 
 
+def displayed_failover_mode(group: api.GroupView) -> str:
+    """Return the failover mode of a group, or the state that currently overrides it."""
+    return "maintenance" if group.in_maintenance else "paused" if group.paused else group.failover_mode
+
+
+def format_maintenance(view: api.GroupView | api.NodeView) -> str:
+    """Return a note that says who put a group or node in maintenance mode, or "" if nobody did."""
+    cause = get_prose(view, "maintenance")
+    return msg("status_view.maintenance", "in maintenance mode, {cause}", cause=cause) if cause else ""
+
+
 def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable[list[str | Text]]:
     standby = ", ".join(sorted(name for name, role in group.nodes.items() if role == "Standby"))
     serving = [name for name, role in sorted(group.nodes.items()) if role == "Active"]
@@ -206,7 +218,7 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
         if group.seats
         else group.active
     )
-    mode = styled_state("paused" if group.paused else group.failover_mode)
+    mode = styled_state(displayed_failover_mode(group))
     yield [
         Text(group.name, style="bold"),
         styled_state(group.phase),
@@ -317,6 +329,10 @@ def _redundancy_notes(group: api.GroupView) -> str:
         note = concat(node, ": ", obstacle)
         if note not in "; ".join([group.reason, *notes]):
             notes.append(note)
+    if group.in_maintenance:
+        notes.append(
+            format_maintenance(group) or msg("status_view.node_maintenance", "its node is in maintenance mode")
+        )
     if group.paused:
         notes.append(msg("status_view.failover_paused", "automatic failover is paused"))
     elif group.failover_mode == "Manual":

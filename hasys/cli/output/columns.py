@@ -57,6 +57,8 @@ def _format_state(message: Any) -> str:
 
 
 def _format_failover_mode(group: pb.Group) -> str:
+    if group.status.maintenance:
+        return "maintenance"
     return "paused" if group.status.paused else pb.Failover.Mode.Name(group.spec.failover.mode)
 
 

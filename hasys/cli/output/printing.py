@@ -30,7 +30,7 @@ _STYLES = {
     **dict.fromkeys(("Ready", "Running", "Active", "Succeeded", "armed", "valid", "created"), _GOOD),
     **dict.fromkeys(
         ("Starting", "Stopping", "FailingOver", "Degraded", "Pending", "Drained", "NotReady", "Unknown", "Warning",
-         "configured", "paused"), _CHANGING
+         "configured", "paused", "maintenance"), _CHANGING
     ),
     **dict.fromkeys(("Failed", "Blocked", "Lost", "Critical", "expired"), _BAD),
     **dict.fromkeys(("Standby", "Stopped", "Normal", "unchanged", "-"), _INACTIVE),

@@ -9,7 +9,12 @@ from typing import NamedTuple
 
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.prose_fields import get_prose
-from hasys.cli.output.cluster_status_tables import NOT_REDUNDANT, format_named_state, format_no_quorum
+from hasys.cli.output.cluster_status_tables import (
+    NOT_REDUNDANT,
+    displayed_failover_mode,
+    format_named_state,
+    format_no_quorum,
+)
 from hasys.cli.output.printing import TimeFormatter, format_short_time
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -127,7 +132,7 @@ def _group_cells(group: api.GroupView) -> tuple[str, ...]:
     ]
     resource_notes = [format_named_state(r.name, r.state) for r in group.resources if r.state == "Failed"]
     notes = [get_prose(group, "reason"), *resource_notes, *monitor_notes, "" if group.redundant else NOT_REDUNDANT]
-    mode = "paused" if group.paused else group.failover_mode
+    mode = displayed_failover_mode(group)
     return (group.name, group.phase, group.active or "-", standby or "-", mode, join_texts("; ", filter(None, notes)))
 
 

@@ -10,7 +10,12 @@ from hasys.api.schema.displayed_status import displayed_state_and_node
 from hasys.api.schema.kinds import Resource, kind_name, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
-from hasys.cli.output.cluster_status_tables import PROCESS_COLUMNS, format_named_state, process_row
+from hasys.cli.output.cluster_status_tables import (
+    PROCESS_COLUMNS,
+    displayed_failover_mode,
+    format_named_state,
+    process_row,
+)
 from hasys.cli.output.printing import format_role_and_site
 from hasys.cli.output_translation import translate
 from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
@@ -44,7 +49,7 @@ def _group_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
         if view.HasField("failover_bound")
         else ""
     )
-    mode = "paused" if view.paused else view.failover_mode
+    mode = displayed_failover_mode(view)
     yield (
         msg(
             "top.group_state",

@@ -275,6 +275,20 @@ ALL_METRICS = (
         _make_group_reader(lambda g: g.paused),
     ),
     Metric(
+        "hasys_group_maintenance",
+        G,
+        ("group",),
+        "1 if the group or its node is in maintenance mode.",
+        _make_group_reader(lambda g: g.in_maintenance),
+    ),
+    Metric(
+        "hasys_node_maintenance",
+        G,
+        ("node",),
+        "1 if the node is in maintenance mode.",
+        _make_node_reader(lambda n: bool(n.maintenance)),
+    ),
+    Metric(
         "hasys_group_failover_bound_seconds",
         G,
         ("group",),

@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
+import anyio
+
 from hasys.model.farm_names import farm_of
 from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
@@ -34,6 +36,8 @@ class ServiceExit:
 
     cause: str
     code: int | None = None
+    may_be_intended: bool = False
+    """Whether another program, such as a package's maintainer script, may have stopped the service on purpose."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +150,10 @@ class Service(ABC):
     @abstractmethod
     async def wait_for_exit(self) -> ServiceExit:
         """Wait until the service exits by itself."""
+
+    async def wait_for_external_start(self) -> None:
+        """Wait until another program has started the service in a way that a fence covers. Most cannot be."""
+        await anyio.sleep_forever()
 
     async def stop(self, *, force: bool) -> str:
         """Stop the service, killing it if necessary, and return the error of the graceful stop or "".

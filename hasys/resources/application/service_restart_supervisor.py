@@ -14,6 +14,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files
+from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
 from hasys.resources.application.escaped_processes import describe_escaped
 from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS
 from hasys.resources.application.service_interface import Service, ServiceExit, StartFailed
@@ -69,6 +70,7 @@ class SupervisedDriver(Driver):
         self._service.on_change = self._update_condition_from_status
         self._start_time_passed = False
         """Whether the service has stayed up for its start time."""
+        self._has_run = False
         self._escaped = ""
         """A description of the service's processes that a fence cannot reach."""
         self._policy = RestartPolicy(
@@ -98,13 +100,18 @@ class SupervisedDriver(Driver):
     async def run(self) -> None:
         self._policy.used = 0
         running = await self._service.adopt()
+        if not running and (earlier_exit := self._exit_before_first_run()):
+            running = await self._wait_if_deferred(earlier_exit)
+        self._has_run = True
         while True:
             try:
                 result = await (self._watch_until_exit() if running else self._start_and_watch())
             except PermanentError as e:  # A restart cannot fix a missing command or user.
                 self.set_state(State.FAILED, str(e))
                 return
-            running = False
+            if explain_deferral(self, result):
+                running = await self._wait_if_deferred(result)
+                continue
             ran_for = max(0.0, anyio.current_time() - self._service.started_at)
             delay = self._policy.record_failure(ran_for)
             output_tail = output_files.tail(self._service.log_file)
@@ -122,6 +129,21 @@ class SupervisedDriver(Driver):
             self.set_state(State.STARTING, message, restarts=count, exit_code=result.code, output=output_tail)
             self.context.record_event("ResourceRestarted", message)
             await anyio.sleep(delay)
+            running = await self._wait_if_deferred(result)
+
+    def _exit_before_first_run(self) -> ServiceExit | None:
+        """Return an exit if an earlier agent or driver started the service in this epoch, so a start is a restart."""
+        paths = self._service.paths
+        if self._has_run or not paths.is_record_current(paths.load_record()):
+            return None
+        return ServiceExit(msg("application.not_running", "the service is not running"), may_be_intended=True)
+
+    async def _wait_if_deferred(self, result: ServiceExit) -> bool:
+        """Wait while the service must not be restarted, and return whether another program has started it."""
+        if not explain_deferral(self, result):
+            return False
+        self._policy.used = 0
+        return await wait_while_deferred(self, result, self._service.wait_for_external_start)
 
     def kill(self) -> None:
         self._service.paths.cgroup.kill()

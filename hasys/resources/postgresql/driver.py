@@ -16,7 +16,9 @@ import anyio
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import msg
 from hasys.resources import spec_defaults
-from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
+from hasys.resources.application.service_interface import ServiceExit, ServicePaths
 from hasys.resources.application.service_restart_supervisor import RestartPolicy
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
@@ -60,6 +62,7 @@ class PostgreSQLDriver(Driver):
         self._handle = handle
         self._first_replica = spec.first_copy
         self._replica: PostgresReplica | None = None
+        self._has_run = False
         self._allow_alone = spec.alone == pb.PostgreSQLSpec.GoOn
         self._policy = RestartPolicy(
             retries=spec_defaults.retries(spec.restart),
@@ -98,6 +101,11 @@ class PostgreSQLDriver(Driver):
         replica = self._replica = await self._handle.get_replica()
         self._handle.on_change = lambda: self._report_replica_status(replica)
         self._policy.used = 0
+        not_running = ServiceExit(msg("application.not_running", "the service is not running"))
+        is_restart = not self._has_run and await self.adopt()  # An earlier agent started the server in this epoch.
+        self._has_run = True
+        if is_restart and explain_deferral(self, not_running) and not Cgroup(self._handle.cgroup).is_populated():
+            await self._wait_for_end_of_maintenance(replica, not_running)
         while True:
             if self.condition.state is State.RUNNING:  # The spec changed in place, and the server keeps serving.
                 self._report_replica_status(replica)
@@ -112,6 +120,9 @@ class PostgreSQLDriver(Driver):
                 self._handle.peers,
                 self._allow_alone,
             )
+            if explain_deferral(self, result):
+                await self._wait_for_end_of_maintenance(replica, result)
+                continue
             delay = self._policy.record_failure(anyio.current_time() - started_at)
             if delay is None:
                 self.set_state(
@@ -136,6 +147,11 @@ class PostgreSQLDriver(Driver):
             self.set_state(State.STARTING, message, restarts=count, exit_code=result.code)
             self.context.record_event("ResourceRestarted", message)
             await anyio.sleep(delay)
+
+    async def _wait_for_end_of_maintenance(self, replica: PostgresReplica, result: ServiceExit) -> None:
+        self._handle.on_change = lambda: None  # The replica's status would show the stopped server as starting.
+        await wait_while_deferred(self, result)
+        self._handle.on_change = lambda: self._report_replica_status(replica)
 
     async def flush(self) -> None:
         """Run a checkpoint before the virtual IP is removed, so that the shutdown checkpoint has little to write."""

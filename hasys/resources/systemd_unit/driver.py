@@ -41,6 +41,8 @@ START_LINK = "hasys.holder"
 """A symbolic link next to the drop-in. It points to the live agent, or to / when hasys does not object to a start."""
 LEGACY_DROP_IN = "50-hasys.conf"
 """The drop-in of versions before 0.2, which the operator's drop-ins could override."""
+CRASH_RESULTS = ("signal", "core-dump", "watchdog", "oom-kill")
+"""The values of a unit's ``Result`` that ``systemctl stop`` does not cause."""
 TIMEOUT_MARGIN_SECONDS = 5.0
 """The amount by which systemd's timeouts exceed those of the manifest, so that hasys times out first."""
 
@@ -234,6 +236,17 @@ class SystemdService(Service):
         finally:  # An agent that stops gracefully, perhaps for a downgrade, must leave the unit startable.
             self._allow_start()
 
+    async def wait_for_external_start(self) -> None:
+        self._set_start_link(self._systemctl.agent_sentinel)  # After a fence, nothing may start the unit.
+        try:
+            while True:
+                with contextlib.suppress(TemporaryError):
+                    if (await self._query_unit()).is_active:
+                        return
+                await anyio.sleep(self._interval)
+        finally:
+            self._allow_start()
+
     async def _poll_unit_exit(self) -> ServiceExit | None:
         """Check the unit once. Return its exit if it has stopped, or None otherwise."""
         try:
@@ -246,7 +259,8 @@ class SystemdService(Service):
                         "all processes of {unit} have exited; {error}",
                         unit=self._unit,
                         error=e,
-                    )
+                    ),
+                    may_be_intended=True,
                 )
             self._set_warning(str(e))
             return None
@@ -263,6 +277,7 @@ class SystemdService(Service):
                     result=status["Result"] or "unknown",
                 ),
                 code,
+                may_be_intended=status["Result"] not in CRASH_RESULTS,
             )
         try:
             await self._reconcile_unit(status)

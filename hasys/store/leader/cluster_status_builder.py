@@ -29,6 +29,7 @@ from hasys.placement import network_fault_failover
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_not_redundant
+from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
 from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
@@ -168,6 +169,7 @@ class StatusBuilder:
         result = api.NodeView(
             name=name, role=effective_role(node.spec), addresses=node.spec.addresses, site=node.spec.site
         )
+        set_prose(result, maintenance=get_prose(node.status, "maintenance"))
         if node.status.HasField("certificate_ends"):
             result.certificate_ends.CopyFrom(node.status.certificate_ends)
         info = view.nodes.get(name) if view is not None else None
@@ -278,6 +280,8 @@ class StatusBuilder:
                 report, condition_of(node, view) if node is not None and view is not None else None
             )
         reason = get_prose(status, "reason")
+        set_prose(result, maintenance=get_prose(status, "maintenance"))
+        result.in_maintenance = bool(status.maintenance or (view and info and explain_maintenance(info, view)))
         if view is None:
             result.phase, reason = Phase.BLOCKED.value, self._explain_no_quorum(status)
         if view is None or info is None:

@@ -22,7 +22,7 @@ from hasys.api.schema.user_roles import Role
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, RpcMethod, service_methods
-from hasys.api.server.permissions import DRILL, FORCED, PERMISSION_TABLE, UNSTORED_MONITOR, NodeAccess
+from hasys.api.server.permissions import DRILL, FORCED, NODE_MAINTENANCE, PERMISSION_TABLE, UNSTORED_MONITOR, NodeAccess
 from hasys.model.errors import HasysError, NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -82,9 +82,14 @@ def request_for(call: str, subject: str) -> Any:
         if subject == UNSTORED_MONITOR:
             request.spec.tcp.port = 80
     if call == "Operations/Create":
-        kinds = {FORCED: pb.OperationSpec.Switchover, DRILL: pb.OperationSpec.Run}
+        kinds = {
+            FORCED: pb.OperationSpec.Switchover,
+            DRILL: pb.OperationSpec.Run,
+            NODE_MAINTENANCE: pb.OperationSpec.StartMaintenance,
+        }
         kind = kinds[subject] if subject in kinds else pb.OperationSpec.Type.Value(subject)
-        group_name = "" if subject in ("Drain", "Undrain", "Run", "RestartProcess", "FenceConfirm", DRILL) else "web"
+        for_nodes = ("Drain", "Undrain", "Run", "RestartProcess", "FenceConfirm", DRILL, NODE_MAINTENANCE)
+        group_name = "" if subject in for_nodes else "web"
         request.spec.CopyFrom(pb.OperationSpec(type=kind, group=group_name, node="n1", force=subject == FORCED))
         request.spec.command.extend(["hasys", "drill", "web"] if subject == DRILL else [])
     return request

@@ -15,7 +15,7 @@ from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.store_client import StoreClient
 from hasys.resources.application.cgroup import Cgroup
-from hasys.resources.driver import TemporaryError
+from hasys.resources.driver import Supervision, TemporaryError
 from hasys.resources.virtual_ip.addresses import AssignedAddress
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -89,6 +89,19 @@ async def test_active_monitor_runs_while_group_is_serving_here(tmp_path: Path) -
         assert harness.reported_results() == ["Waiting@3", "Ok@3"]
         await harness.reconcile(serving_epoch=5)
         assert harness.reported_results()[2:] == ["Waiting@5", "Ok@5"]
+
+
+async def test_suspended_monitor_neither_fails_nor_restarts(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
+        harness.agent.addresses.assigned.add(AssignedAddress("eth0", "10.0.0.9", 24))
+        harness.agent.put(monitor())
+        await harness.reconcile(serving_epoch=3)
+        harness.manager.reconcile("web", 3, Supervision.MAINTENANCE)
+        harness.agent.addresses.assigned.clear()
+        await anyio.sleep(600)
+        assert harness.reported_results() == ["Waiting@3", "Ok@3", "Waiting@3"]
+        await harness.reconcile(serving_epoch=3)
+        assert harness.reported_results()[-1] == "Failed@3"
 
 
 async def test_all_nodes_monitor_runs_without_group_and_reports_its_action(tmp_path: Path) -> None:

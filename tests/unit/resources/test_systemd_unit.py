@@ -14,7 +14,7 @@ from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
-from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, TemporaryError
+from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, Supervision, TemporaryError
 from hasys.resources.systemd_unit.driver import START_LINK, create_systemd_unit_driver
 from hasys.resources.systemd_unit.systemctl import UnitStatus
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
@@ -111,13 +111,25 @@ class UnitHarness:
         self.events: list[str] = []
         self.permit_requests: list[tuple[object, ...]] = []
         instance = ResourceInstance("n1", "web", "unit", 1)
+        self.supervision = Supervision.NORMAL
         context = DriverContext(
-            instance, self._wait_for_permit, lambda: None, lambda reason, cause: self.events.append(reason)
+            instance,
+            self._wait_for_permit,
+            lambda: None,
+            lambda reason, cause: self.events.append(reason),
+            lambda: self.supervision,
         )
         helpers, records = Cgroup(directory / "helpers"), RuntimeRecords(directory / "r")
         paths = ServicePaths(instance, Cgroup(directory / "own"), helpers, records, OutputFiles(directory / "o"))
         unit_spec = pb.SystemdUnitSpec(unit=UNIT, restart=pb.Restart(retries=1), **spec)  # type: ignore[arg-type]
-        self.driver = create_systemd_unit_driver(context, unit_spec, paths, self.systemd.cgroups, self.systemd)
+        self.create_driver = lambda: create_systemd_unit_driver(
+            context, unit_spec, paths, self.systemd.cgroups, self.systemd
+        )
+        self.driver = self.create_driver()
+
+    @property
+    def starts(self) -> int:
+        return self.systemd.log.count(f"start -- {UNIT}")
 
     async def _wait_for_permit(self) -> None:
         await checkpoint()
@@ -284,3 +296,65 @@ async def test_systemd_may_start_unit_only_while_agent_lives_or_exited_gracefull
         start_link = harness.systemd.drop_in.parent / START_LINK
         assert start_link.readlink() == harness.systemd.agent_sentinel
     assert start_link.readlink() == Path("/")
+
+
+SUSPENSIONS = (Supervision.MAINTENANCE, Supervision.PACKAGE_UPGRADE)
+
+
+@pytest.mark.parametrize("supervision", SUSPENSIONS)
+async def test_stopped_unit_is_started_only_when_supervision_resumes(tmp_path: Path, supervision: Supervision) -> None:
+    async with running(tmp_path) as harness:
+        harness.supervision = supervision
+        harness.systemd.set_unit_state("inactive", "dead")
+        await anyio.sleep(600)
+        assert (harness.condition[0], harness.starts, harness.events) == (State.STOPPED, 1, ["RestartDeferred"])
+        # A fence kills the agent, which must keep anything from starting the unit.
+        assert harness.systemd.drop_in.with_name(START_LINK).readlink() == harness.systemd.agent_sentinel
+        harness.supervision = Supervision.NORMAL
+        await anyio.sleep(10)
+        assert (harness.condition, harness.starts, harness.driver.condition.restarts) == ((State.RUNNING, ""), 2, 0)
+
+
+@pytest.mark.parametrize("supervision", SUSPENSIONS)
+async def test_unit_that_another_program_restarts_is_adopted(tmp_path: Path, supervision: Supervision) -> None:
+    async with running(tmp_path) as harness:
+        harness.supervision, targets = supervision, harness.driver.fence_targets()
+        for _ in range(5):  # More often than the restart limit allows.
+            harness.systemd.set_unit_state("inactive", "dead")
+            await anyio.sleep(5)
+            harness.systemd.set_unit_state("active", "running")
+            await anyio.sleep(5)
+            assert harness.condition == (State.RUNNING, "")
+        harness.supervision = Supervision.NORMAL
+        await anyio.sleep(10)
+        assert (harness.condition, harness.starts, harness.driver.fence_targets()) == ((State.RUNNING, ""), 1, targets)
+
+
+@pytest.mark.parametrize(("supervision", "starts"), [(Supervision.MAINTENANCE, 1), (Supervision.PACKAGE_UPGRADE, 2)])
+async def test_crash_is_restarted_during_package_upgrade_but_not_in_maintenance(
+    tmp_path: Path, supervision: Supervision, starts: int
+) -> None:
+    async with running(tmp_path) as harness:
+        harness.supervision = supervision
+        harness.systemd.properties["Result"] = "core-dump"
+        harness.systemd.set_unit_state("failed", "failed")
+        await anyio.sleep(10)
+        assert harness.starts == starts
+
+
+async def test_new_agent_does_not_start_unit_that_was_stopped_in_maintenance(tmp_path: Path) -> None:
+    async with running(tmp_path) as harness:
+        harness.supervision = Supervision.MAINTENANCE
+        harness.systemd.set_unit_state("inactive", "dead")
+    harness.driver = harness.create_driver()
+    with anyio.move_on_after(60):
+        await harness.driver.run()
+    assert (harness.condition[0], harness.starts) == (State.STOPPED, 1)
+
+
+async def test_group_that_is_moved_here_in_maintenance_starts(tmp_path: Path) -> None:
+    harness = UnitHarness(tmp_path)
+    harness.supervision = Supervision.MAINTENANCE
+    with anyio.move_on_after(10):
+        await harness.driver.run()
+    assert harness.condition == (State.RUNNING, "")

@@ -64,12 +64,15 @@ def test_only_original_kinds_and_operations_have_base_level() -> None:
     } == BASE_OPERATIONS
 
 
+MAINTENANCE = ("StartMaintenance", "EndMaintenance")
+
+
 def test_each_new_feature_has_its_own_level() -> None:
     """Builds of every earlier level are in use, so a new feature cannot join an existing level.
 
     Levels up to 3 cover several features each. Start shares its level with Stop, Manager with Access, ConfigFile and
     Share with ReplicatedDirectory, LoadBalancer with farms, Cancel with the operations that it cancels, and DnsName
-    with site switchover.
+    with site switchover. The operations of maintenance mode belong to the level of routine operations.
     """
     feature_levels = [
         number
@@ -78,7 +81,7 @@ def test_each_new_feature_has_its_own_level() -> None:
     ]
     needed = [
         *(KINDS[kind].level for kind in {*KINDS} - {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName"}),
-        *map(cluster_level.required_level_for_operation, {*OPERATIONS} - {"Start", "Cancel", "Restart"}),
+        *map(cluster_level.required_level_for_operation, {*OPERATIONS} - {"Start", "Cancel", "Restart", *MAINTENANCE}),
         *feature_levels,
     ]
     assert sorted(number for number in needed if number > 3) == list(range(4, max_supported_cluster_level.LEVEL + 1)), (

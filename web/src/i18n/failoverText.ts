@@ -12,6 +12,7 @@ export function useFailoverText() {
       describeRisk(view: GroupView): string {
         if (view.heldBy) return t('failover.noQuorum')
         if (view.stopped) return view.reason || t('failover.stopped')
+        if (view.inMaintenance) return t('failover.maintenance')
         if (view.paused) return t('failover.paused')
         if (view.failoverMode === 'Manual') return t('failover.manual')
         return view.alone || view.reason || t('failover.alone')

@@ -45,7 +45,8 @@ function NodeContent({
   const events = mergeEvents(
     cluster.events.filter((event) => event.node === node.name || event.regarding?.name === node.name),
   )
-  const warnings = [node.message, node.guard?.message].filter(Boolean)
+  const maintenance = node.maintenance && t('node.maintenance', { cause: node.maintenance })
+  const warnings = [maintenance, node.message, node.guard?.message].filter(Boolean)
   return (
     <div className={`stack ${unreachable ? 'stale' : ''}`}>
       <PageHeader

@@ -27,7 +27,7 @@ export interface Action {
 }
 
 /** The actions that most users want when they are available. */
-export const PRIMARY_ACTIONS: readonly string[] = ['start', 'retry', 'resume', 'switchover', 'undrain']
+export const PRIMARY_ACTIONS: readonly string[] = ['start', 'retry', 'resume', 'endMaintenance', 'switchover', 'undrain']
 
 /** Return the actions available for a group, with the most likely one first. */
 export function getGroupActions(view: GroupView): Action[] {
@@ -43,8 +43,11 @@ export function getGroupActions(view: GroupView): Action[] {
     .filter((resource) => resource.state === 'Failed')
     .map((resource) => resource.name)
   const actions: Action[] = []
+  const endMaintenance = { name: 'endMaintenance', spec: { type: Type.EndMaintenance, group } }
+  if (view.maintenance) actions.push(endMaintenance)
   if (view.stopped)
     return [
+      ...actions,
       {
         name: 'start',
         spec: { type: Type.Start, group },
@@ -70,6 +73,7 @@ export function getGroupActions(view: GroupView): Action[] {
     })
   actions.push(...getDrillActions(view, otherNodes))
   if (!view.paused) actions.push({ name: 'pause', spec: { type: Type.Pause, group }, time: 'until' })
+  if (!view.maintenance) actions.push({ name: 'maintenance', spec: { type: Type.StartMaintenance, group } })
   if (view.seats.length) actions.push({ name: 'rolling', spec: { type: Type.Restart, group } })
   actions.push({ name: 'stop', spec: { type: Type.Stop, group } })
   if (otherNodes.length) {
@@ -120,6 +124,9 @@ export function getNodeActions(view: NodeView): Action[] {
     view.state === 'Drained'
       ? { name: 'undrain', spec: { type: Type.Undrain, node } }
       : { name: 'drain', spec: { type: Type.Drain, node } },
+    view.maintenance
+      ? { name: 'endMaintenance', spec: { type: Type.EndMaintenance, node } }
+      : { name: 'maintenance', spec: { type: Type.StartMaintenance, node } },
   ]
   if (view.state === 'Lost')
     actions.push({
@@ -165,6 +172,8 @@ export function toCommandLine(spec: OperationInit): string {
     [Type.Retry]: `retry ${group} ${step}`,
     [Type.Failover]: `failover ${group} --force${acceptFlags} --to ${node}`,
     [Type.Resolve]: `resolve ${group} --node ${node} --role ${role}`,
+    [Type.StartMaintenance]: `maintenance on ${group ? `group/${group}` : `node/${node}`}`,
+    [Type.EndMaintenance]: `maintenance off ${group ? `group/${group}` : `node/${node}`}`,
     [Type.Drain]: `drain ${node}`,
     [Type.Undrain]: `undrain ${node}`,
     [Type.FenceConfirm]: `fence-confirm ${node}`,

@@ -38,15 +38,16 @@ export function canFailOver(group: GroupView): boolean {
   return group.redundant && !isAutoFailoverOff(group)
 }
 
-/** Return whether automatic failover is off, either paused or disabled in the settings. */
+/** Return whether automatic failover is off, because of a pause, maintenance mode or the settings. */
 export function isAutoFailoverOff(group: GroupView): boolean {
-  return group.paused || group.failoverMode === 'Manual'
+  return group.paused || group.inMaintenance || group.failoverMode === 'Manual'
 }
 
 export function getNodeCondition(node: NodeView): Condition {
   if (node.state === 'Lost') return 'failed'
   if (node.state === 'Drained') return 'stopped'
   if (node.state !== 'Ready') return 'degraded'
+  if (node.maintenance) return 'alone'
   const hasNetworkFault = node.cut.length > 0 || Object.keys(node.networks).length > 0
   return hasNetworkFault || (node.role !== 'Witness' && !node.guard?.armed) ? 'alone' : 'well'
 }

@@ -1,0 +1,63 @@
+"""The files that tell a node's agent that dpkg is running.
+
+The dpkg hook (:mod:`hasys.node.package_hook`) creates one file for dpkg and one for its front end, such as apt. A file
+is named after its process and counts only while that process lives, so a hold ends even if dpkg is killed.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from hasys.util.role_lock import ProcessIdentity
+
+
+class PackageHolds:
+    """The holds in one node's run directory."""
+
+    def __init__(self, run_dir: Path) -> None:
+        self._directory = run_dir / "package-holds"
+
+    def add(self, pids: Iterable[int]) -> None:
+        """Create or renew the holds of these processes. Raises ``OSError``."""
+        self._directory.mkdir(exist_ok=True)
+        for process in filter(None, map(ProcessIdentity.of_live_process, pids)):
+            temporary = self._directory.with_name(f".hold-{process.pid}")
+            temporary.write_text(str(time.monotonic()))
+            temporary.replace(self._directory / f"{process.pid}-{process.start_time}")
+
+    def release(self, pids: Iterable[int] = ()) -> None:
+        """Remove the holds of these processes and of all processes that have exited. Raises ``OSError``."""
+        released = set(pids)
+        for process, file in self._files().items():
+            if process.pid in released or not process.alive:
+                file.unlink(missing_ok=True)
+
+    def age(self) -> float | None:
+        """Return the seconds since the newest hold of a live process was made, or None if there is no such hold."""
+        ages = []
+        for process, file in self._files().items():
+            with suppress(OSError, ValueError):  # The hook has just removed the file.
+                if process.alive:
+                    ages.append(time.monotonic() - float(file.read_text()))
+        return min(ages, default=None)
+
+    def is_abandoned(self) -> bool:
+        """Return whether holds are left although all of their processes have exited."""
+        processes = self._files()
+        return bool(processes) and not any(process.alive for process in processes)
+
+    def _files(self) -> dict[ProcessIdentity, Path]:
+        try:
+            names = os.listdir(self._directory)
+        except OSError:
+            return {}
+        numbers = ((name, *name.partition("-")[::2]) for name in names)
+        return {
+            ProcessIdentity(int(pid), int(start_time)): self._directory / name
+            for name, pid, start_time in numbers
+            if pid.isdecimal() and start_time.isdecimal()
+        }
