@@ -130,6 +130,7 @@ class GroupReconciler:
         """
         set_log_context(self.name, self._epoch)
         delay = await self._reconcile()
+        await self._releaser.remove_unused_drop_ins(is_deleted=delay == FORGET)
         self.serving_epoch = self._epoch if self._has_fully_started_in_epoch() else 0
         if self.serving_epoch and not is_instance(self.name):
             self._reporter.report_interruptions(self._epoch, self._runners)

@@ -30,6 +30,19 @@ class GroupReleaser:
         self._context = context
         self._foreign: dict[tuple[str, str], str] = {}
         """The last message, by event reason and resource, about a disk that is in use here although it must not be."""
+        self._known_resources: set[str] | None = None
+        """The UIDs of the group's resources when the drop-ins were last considered."""
+
+    async def remove_unused_drop_ins(self, *, is_deleted: bool) -> None:
+        """Remove the systemd drop-ins of the group's deleted resources. It searches only after a possible deletion."""
+        cache = self._context.cache
+        if not cache.synced or cache.stale:
+            return
+        resources = list(cache.resources(self._group).values())
+        uids = {resource.metadata.uid for resource in resources}
+        if is_deleted or self._known_resources is None or self._known_resources - uids:
+            await self._context.cleaner.remove_unused_drop_ins(self._group, resources)
+        self._known_resources = uids
 
     async def release(self, epoch: int, *, expected: bool = True) -> str:
         """Remove what is left of the group and confirm the release. Return what blocks it, or "" on success.

@@ -16,11 +16,13 @@ from hasys.resources.driver import MountTarget, TemporaryError
 from hasys.resources.load_balancer import driver as load_balancer
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
 from hasys.resources.systemd_unit.driver import clean_up_after_fence
+from hasys.resources.systemd_unit.drop_in_removal import remove_unused_drop_ins
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
 from hasys.resources.virtual_ip.farm_driver import belongs_to_group
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.mounts import MountManager
+from hasys.v1 import objects_pb2 as pb
 
 
 class OrphanCleaner:
@@ -95,6 +97,12 @@ class OrphanCleaner:
                 await cgroup.destroy(allow_hung_after=HUNG_AFTER_SECONDS)
                 self._records.delete(group, cgroup.path.name)
         await self._unmount(mounts)
+
+    async def remove_unused_drop_ins(self, group: str, resources: Iterable[object]) -> None:
+        """Remove the systemd drop-ins of the group's stopped units that are no longer among its ``resources``."""
+        if self._systemctl is not None:
+            units = {resource.spec.unit for resource in resources if isinstance(resource, pb.SystemdUnit)}
+            await remove_unused_drop_ins(self._systemctl, group, units)
 
     async def unmount_unmanaged_mount(self, mount: MountTarget) -> str:
         """Unmount a disk that was mounted outside hasys, unless it is in use.
