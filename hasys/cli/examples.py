@@ -11,6 +11,11 @@ EXAMPLES: dict[str, list[str]] = {
     "doctor": ["hasys doctor", "hasys doctor --config /etc/hasys/shop/n1/node.yaml"],
     "init": ["hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12 --witness w=192.0.2.13"],
     "join": ["hasys join TOKEN"],
+    "protect": [
+        "hasys protect mariadb --address 192.0.2.125",
+        "hasys protect myapp --address 192.0.2.124 --path /srv/uploads --dry-run",
+    ],
+    "unprotect": ["hasys unprotect mariadb"],
     "module install": [
         "hasys module install mariadb --group crm --set address=192.0.2.125/24",
         "hasys module install mirror --group myapp --set unit=myapp.service --set folder=/srv/myapp "

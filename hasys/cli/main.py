@@ -50,10 +50,10 @@ COMMANDS = {
         msg("help_summary.join", "Join this machine to a cluster with a join token."),
         _START,
     ),
-    "module": LazyCommand(
-        "hasys.cli.commands.module.commands",
-        "module",
-        msg("help_summary.module", "Protect a service with 'hasys module install' (recommended)."),
+    "protect": LazyCommand(
+        "hasys.cli.commands.protect.protect",
+        "protect",
+        msg("help_summary.protect", "Make a running service highly available (recommended)."),
         _START,
     ),
     "status": LazyCommand(
@@ -67,6 +67,18 @@ COMMANDS = {
         "switchover",
         msg("help_summary.switchover", "Move a group gracefully to another node."),
         _START,
+    ),
+    "unprotect": LazyCommand(
+        "hasys.cli.commands.protect.unprotect",
+        "unprotect",
+        msg("help_summary.unprotect", "Delete a group and return its service to systemd."),
+        _CONFIGURE,
+    ),
+    "module": LazyCommand(
+        "hasys.cli.commands.module.commands",
+        "module",
+        msg("help_summary.module", "Install, upgrade and write modules for particular services."),
+        _CONFIGURE,
     ),
     "new": LazyCommand(
         "hasys.cli.commands.new",

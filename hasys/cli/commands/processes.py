@@ -167,6 +167,18 @@ def node_volume(step: str, arguments: str) -> None:
     click.echo(run_step(step, arguments))
 
 
+@node.command("service", hidden=True)
+@click.argument("step")
+@click.argument("argument")
+def node_service(step: str, argument: str) -> None:
+    """Run one step of 'hasys protect' or 'hasys unprotect' on this node. Those commands invoke this one."""
+    from hasys.node.config_discovery import load_local_config
+    from hasys.node.protection.step_command import run_step
+
+    config = load_local_config()
+    click.echo(run_step(step, argument, config.name, config.path.parent))
+
+
 @store.command("hold")
 @_CONFIG_OPTION
 @click.option("--out", "file", required=True, type=click.Path(path_type=Path), metavar="FILE",

@@ -1,0 +1,1 @@
+"""The ``hasys protect`` and ``hasys unprotect`` commands."""

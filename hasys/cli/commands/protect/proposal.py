@@ -1,0 +1,98 @@
+"""Print the group that ``hasys protect`` proposes, and ask for confirmation."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+
+import click
+from rich.cells import cell_len
+
+from hasys.cli.output.printing import print_message
+from hasys.cli.output_translation import translate
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.model.service_protection import ServiceProfile
+from hasys.v1 import objects_pb2 as pb
+
+
+def can_prompt() -> bool:
+    return sys.stdin.isatty()
+
+
+def confirm(*, default: bool) -> None:
+    """Ask whether to continue. Raises :class:`Refused` if there is no terminal."""
+    if not can_prompt():
+        raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
+    click.confirm(translate(msg("cli_module.confirm_apply", "Apply this?")), default=default, abort=True)
+
+
+def print_service(profile: ServiceProfile) -> None:
+    """Print the users and the ports of the service."""
+    print_message(
+        msg(
+            "protect.service_summary",
+            "{unit} runs on {node} as {users}. Ports: {ports}",
+            unit=profile.unit,
+            node=profile.prerequisites.source,
+            users=", ".join(profile.users),
+            ports=", ".join(dict.fromkeys(map(str, profile.listeners))) or "-",
+        )
+    )
+
+
+def print_group(group: str, objects: Sequence[pb.Object]) -> None:
+    """Print one line for each part of the group."""
+    print_message(msg("protect.proposal", "Proposed group {group}:", group=group))
+    rows = [(translate(label), translate(value)) for obj in objects for label, value in _describe_object(obj)]
+    width = max(cell_len(label) for label, _ in rows)
+    for label, value in rows:
+        click.echo(f"  {label}{' ' * (width - cell_len(label))}  {value}")
+
+
+def _describe_object(obj: pb.Object) -> Iterator[tuple[str, str]]:
+    service, storage = msg("protect.label_service", "Service"), msg("protect.label_disk", "Disk")
+    match obj.WhichOneof("kind"):
+        case "group":
+            yield msg("protect.label_nodes", "Nodes"), ", ".join(node.name for node in obj.group.spec.nodes)
+            if obj.group.spec.module.name:
+                yield msg("protect.label_module", "Module"), obj.group.spec.module.name
+        case "virtual_ip":
+            yield msg("protect.label_address", "Virtual IP"), obj.virtual_ip.spec.address
+        case "replicated_directory":
+            yield msg("protect.label_directory", "Directory"), obj.replicated_directory.spec.path
+        case "config_file":
+            path = obj.config_file.spec.path
+            yield (
+                msg("protect.label_file", "File"),
+                msg("protect.stored_file", "{path} (viewers of the group can read it)", path=path),
+            )
+        case "replicated_volume":
+            yield storage, f"{obj.replicated_volume.spec.mount_point} (DRBD)"
+        case "shared_disk":
+            yield storage, f"{obj.shared_disk.spec.mount_point} ({obj.shared_disk.spec.device})"
+        case "systemd_unit":
+            yield service, obj.systemd_unit.spec.unit
+        case "postgresql":
+            spec = obj.postgresql.spec
+            yield service, msg("protect.postgresql", "PostgreSQL {name} with streaming replication", name=spec.cluster)
+            if spec.clients:
+                yield (
+                    msg("protect.label_clients", "Clients"),
+                    msg("protect.clients", "{networks}, with TLS and a password", networks=", ".join(spec.clients)),
+                )
+        case "command" if obj.command.metadata.name.endswith("-replies"):
+            yield (
+                msg("protect.label_routing", "Routing"),
+                msg("protect.udp_replies", "UDP replies are sent from the virtual IP"),
+            )
+        case "monitor":
+            yield msg("protect.label_monitor", "Monitor"), _describe_monitor(obj.monitor)
+
+
+def _describe_monitor(monitor: pb.Monitor) -> str:
+    if monitor.spec.HasField("tcp"):
+        return msg("protect.monitor_port", "TCP port {port}", port=monitor.spec.tcp.port)
+    if monitor.spec.HasField("process"):
+        return msg("protect.monitor_process", "process {names}", names=", ".join(monitor.spec.process.names))
+    return monitor.metadata.name

@@ -1,0 +1,100 @@
+"""The ``hasys unprotect`` command."""
+
+from __future__ import annotations
+
+import click
+
+from hasys.cli.cluster_connection import run_with_client, timeout_option
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.commands.protect.proposal import confirm
+from hasys.cli.name_completion import GROUP
+from hasys.cli.output.printing import print_message
+from hasys.cli.output_translation import warn
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError, Refused, TimedOut
+from hasys.model.service_protection import Handback
+from hasys.workflows.unprotect import UnprotectPlan, plan_unprotect, unprotect_group
+
+
+@click.command()
+@click.argument("group", type=GROUP)
+@click.option("--dry-run", is_flag=True, help="Show what would happen, without changing anything.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@timeout_option("10m", "for the group to stop")
+@context_option
+def unprotect(group: str, dry_run: bool, yes: bool, timeout: float) -> None:
+    """Delete GROUP and return its service to systemd.
+
+    The service is restarted once. It then runs, and starts at boot, on the node that has the current data. It stays
+    disabled on the other nodes, which keep their replicas. The virtual IP is removed, and no data is deleted.
+
+    If this command is interrupted, run it again. See 'hasys docs protect-a-service'.
+    """
+    plan = run_with_client(lambda cluster: plan_unprotect(cluster, group))
+    _print_plan(plan)
+    if dry_run:
+        return
+    if not yes:
+        confirm(default=False)
+    try:
+        handback = run_with_client(lambda cluster: unprotect_group(cluster, group, timeout, print_message, warn))
+    except HasysError as error:
+        advice = msg(
+            "unprotect.unfinished",
+            "{error}; to continue, run 'hasys unprotect {group}' again",
+            error=error,
+            group=group,
+        )
+        raise (TimedOut if isinstance(error, TimedOut) else Refused)(advice) from None
+    if names := _service_names(handback):
+        print_message(msg("unprotect.done", "systemd now runs {names} on {node}", names=names, node=handback.holder))
+
+
+def _service_names(handback: Handback) -> str:
+    databases = (f"PostgreSQL {name}" for name in handback.databases if not name.startswith("/"))
+    return ", ".join((*handback.units, *databases))
+
+
+def _print_plan(plan: UnprotectPlan) -> None:
+    handback = plan.handback
+    print_message(
+        msg(
+            "unprotect.plan_group",
+            "Group {group} will be deleted. {node} has its current data.",
+            group=handback.group,
+            node=handback.holder,
+        )
+    )
+    if names := _service_names(handback):
+        print_message(
+            msg(
+                "unprotect.plan_services",
+                "{names} will restart on {node} under systemd, and stay disabled on the other nodes.",
+                names=names,
+                node=handback.holder,
+            )
+        )
+    if plan.addresses:
+        print_message(
+            msg(
+                "unprotect.plan_addresses",
+                "{addresses} will be removed. Clients must then connect to the address of {node}.",
+                addresses=", ".join(plan.addresses),
+                node=handback.holder,
+            )
+        )
+    if handback.databases:
+        print_message(
+            msg(
+                "unprotect.plan_database",
+                "Only your own listen_addresses and pg_hba.conf rules will apply. Check that they admit your clients.",
+            )
+        )
+    if plan.abandoned:
+        warn(
+            msg(
+                "unprotect.plan_abandoned",
+                "these resources have no systemd unit and will stay stopped: {names}",
+                names=", ".join(map(str, plan.abandoned)),
+            )
+        )

@@ -1,0 +1,32 @@
+"""Complete the address that the user gave for a virtual IP."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from contextlib import suppress
+from ipaddress import ip_address, ip_interface
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.node.protection.programs import query
+from hasys.workflows.per_site_virtual_ips import VirtualAddress, parse_virtual_address
+
+
+def complete_address(text: str, local_addresses: Iterable[str] | None = None) -> VirtualAddress:
+    """Parse an address. Without a prefix length, it gets that of this machine's network that contains it."""
+    if local_addresses is None:
+        local_addresses = re.findall(r"inet6? (\S+/\d+)", query("ip", "-oneline", "address", "show", "scope", "global"))
+    with suppress(ValueError):
+        address = ip_address(text)
+        networks = (ip_interface(local).network for local in local_addresses)
+        if lengths := [network.prefixlen for network in networks if address in network]:
+            return ip_interface((address, max(lengths)))
+        raise Refused(
+            msg(
+                "protect.address_outside_networks",
+                "{address} is in none of this machine's networks; correct it, or add its prefix length",
+                address=text,
+            )
+        )
+    return parse_virtual_address(text)

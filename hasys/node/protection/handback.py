@@ -1,0 +1,135 @@
+"""Return the services of a deleted group to systemd on this machine. Every step can be repeated."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from hasys.directories.storage.standby_read_only_mount import is_write_protected
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.model.service_protection import Findings, Handback
+from hasys.node.protection import takeover
+from hasys.node.protection.programs import show_unit, systemctl
+from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions
+from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
+from hasys.resources.systemd_unit.drop_in_removal import remove_drop_in
+from hasys.resources.systemd_unit.systemctl import Systemctl, UnitStatus
+
+RELEASE_TIMEOUT_SECONDS = 120.0
+"""The time that the agent gets to release the data of a deleted group."""
+POLL_SECONDS = 0.1
+POSTGRESQL_CONFIG_DIR = Path("/etc/postgresql")
+
+_POSTGRESQL_UNIT = re.compile(r"postgresql@(\d+)-(.+)\.service")
+_POSTFIX_UNIT = "postfix@-.service"
+_POSTFIX_GENERATOR_MASK = Path("/etc/systemd/system-generators/postfix-instance-generator")
+"""The link with which the module ``mail`` keeps Postfix from starting at boot."""
+_MODULE_SETTINGS = "conf.d/hasys-clients.conf"
+"""The file that the module ``postgresql`` writes if PostgreSQL does not replicate the data itself."""
+
+
+def hand_back(request: Handback, node: str) -> Findings:
+    """Remove what hasys added to the services. Start them if ``node``, which is this machine, has the current data."""
+    is_holder = node == request.holder
+    for directory in request.directories:
+        _wait_for_release(directory, partial(is_write_protected, directory))
+    for cluster in request.databases:
+        _wait_for_release(cluster, partial(_is_database_managed, cluster))
+    names = [*request.units, *(_unit_of_cluster(name) for name in request.databases if not name.startswith("/"))]
+    units = [status for status in map(show_unit, names) if is_holder or status["LoadState"] == "loaded"]
+    for status in units:
+        _restore_boot_settings(status["Id"], enable=is_holder and request.enable)
+        remove_drop_in(Systemctl().runtime_dir / f"{status['Id']}.d")
+    systemctl("daemon-reload")
+    for status in units:
+        if is_holder:
+            _start(status["Id"])
+        _remove_takeover_files(status)  # Last, because a second run needs the record of the socket units.
+    systemctl("daemon-reload")
+    return Findings(
+        warnings=tuple(
+            msg(
+                "unprotect.start_database_yourself",
+                "hasys does not know the unit of the database in {path}; start it with its unit, or with "
+                "'pg_ctl start -D {path}'",
+                path=name,
+            )
+            for name in request.databases
+            if is_holder and name.startswith("/")
+        )
+    )
+
+
+def _restore_boot_settings(unit: str, *, enable: bool) -> None:
+    """Undo the changes with which hasys and its modules keep a unit from starting at boot, if ``enable`` is set."""
+    boot_units = [unit, *takeover.read_socket_units(unit)]
+    if instance := _POSTGRESQL_UNIT.fullmatch(unit):
+        directory = POSTGRESQL_CONFIG_DIR / instance[1] / instance[2]
+        (directory / _MODULE_SETTINGS).unlink(missing_ok=True)
+        _set_start_mode(directory / "start.conf", "auto" if enable else "manual")
+        boot_units = ["postgresql.service"]
+    elif unit == _POSTFIX_UNIT:
+        if _POSTFIX_GENERATOR_MASK.is_symlink():
+            _POSTFIX_GENERATOR_MASK.unlink()
+        boot_units = ["postfix.service"]
+    if enable:
+        systemctl("enable", "--", *boot_units)
+
+
+def _set_start_mode(file: Path, mode: str) -> None:
+    before = read_file(file)
+    if (after := re.sub(r"^(auto|manual)\b", mode, before, flags=re.MULTILINE)) != before:
+        rewrite_keeping_permissions(file, after, "postgres")
+
+
+def _start(unit: str) -> None:
+    with suppress(Refused):  # systemd refuses if it has unloaded the unit, which also resets it.
+        systemctl("reset-failed", "--", unit)
+    systemctl("start", "--", unit)
+    if not (status := show_unit(unit)).is_active:
+        raise Refused(
+            msg(
+                "unprotect.start_failed",
+                "{unit} is {state} after its start; see 'journalctl -u {unit}'",
+                unit=unit,
+                state=status["ActiveState"],
+            )
+        )
+
+
+def _remove_takeover_files(status: UnitStatus) -> None:
+    for link in takeover.alias_links(status):
+        if link.is_symlink() and link.resolve() == Path(status["FragmentPath"]).resolve():
+            link.unlink()
+    drop_in = takeover.socket_drop_in(status["Id"])
+    if drop_in.exists():
+        drop_in.unlink()
+        with suppress(OSError):  # The administrator has drop-ins there too.
+            drop_in.parent.rmdir()
+
+
+def _unit_of_cluster(name: str) -> str:
+    return f"postgresql@{name.replace('/', '-')}.service"
+
+
+def _is_database_managed(cluster: str) -> bool:
+    """Return whether the agent has yet to restore the configuration of a PostgreSQL cluster."""
+    directory = POSTGRESQL_CONFIG_DIR / cluster  # An absolute path replaces the prefix.
+    has_settings = any((parent / MANAGED_CONFIG_NAME).exists() for parent in (directory, directory / "conf.d"))
+    return has_settings or "hasys" in read_file(directory / "start.conf")
+
+
+def _wait_for_release(name: str, is_managed: Callable[[], bool]) -> None:
+    """Wait for the agent, which releases replicas after the group is gone and does not report when it has finished."""
+    deadline = time.monotonic() + RELEASE_TIMEOUT_SECONDS
+    while is_managed():
+        if time.monotonic() > deadline:
+            raise Refused(
+                msg("unprotect.not_released", "the agent has not released {name}; see 'hasys logs'", name=name)
+            )
+        time.sleep(POLL_SECONDS)

@@ -1,0 +1,73 @@
+"""Choose the built-in module that fits a service."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.model.service_protection import ServiceProfile
+from hasys.node.protection.path_selection import is_within
+
+_MODULES = {
+    "mariadb": r"mariadb|mysqld?",
+    "redis": r"(redis|valkey)(-server)?",
+    "firebird": r"firebird[\d.]*",
+}
+"""The modules that take the unit as a parameter and detect the rest, with the names of their units."""
+_MODULES_WITH_QUESTIONS = {
+    "samba": r"smbd?",
+    "nfs": r"nfs-.*",
+    "mail": r"postfix(@-)?|dovecot",
+    "docker": r"docker|containerd",
+    "podman": r"podman",
+    "kvm": r"libvirtd|virtqemud",
+    "k3s": r"k3s",
+    "sqlserver": r"mssql-server",
+}
+"""The modules whose parameters, such as a container or a disk, an inspection cannot find."""
+_WEB_ROOT = "/var/www"
+
+
+@dataclass(frozen=True, slots=True)
+class ModuleChoice:
+    """A module, and the values of its parameters that follow from the inspection."""
+
+    name: str
+    values: dict[str, str] = field(default_factory=dict)
+
+
+def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
+    """Return the module for the service, if one fits. Raises :class:`Refused` if its module needs more answers."""
+    unit, name = profile.unit, profile.unit.removesuffix(".service")
+    if instance := re.fullmatch(r"postgresql@(\d+)-(.+)", name):
+        return ModuleChoice("postgresql", {"cluster": f"{instance[1]}/{instance[2]}"})
+    if name == "haproxy":
+        return ModuleChoice("haproxy")
+    if name in ("nginx", "apache2", "httpd"):
+        content = (path for path in profile.data_directories if not is_within(path, ("/var/lib", "/var/cache")))
+        roots = {_WEB_ROOT if is_within(path, (_WEB_ROOT,)) else path for path in content}
+        return (
+            None if len(roots) > 1 else ModuleChoice("website", {"unit": unit, "folder": next(iter(roots), _WEB_ROOT)})
+        )
+    if module := _match(_MODULES_WITH_QUESTIONS, name):
+        raise Refused(
+            msg(
+                "protect.use_module",
+                "the module for {unit} needs more than an address; run 'hasys module install {module}'",
+                unit=unit,
+                module=module,
+            )
+        )
+    return ModuleChoice(module, {"unit": unit}) if (module := _match(_MODULES, name)) else None
+
+
+def find_data_outside(profile: ServiceProfile, directory: str) -> list[str]:
+    """Return the data files that the service writes outside the one directory that a module replicates."""
+    outside = (path for path in profile.written_files if not is_within(path, (directory,)))
+    return [path for path in outside if not re.search(r"[._](log|err|pid)$", path)]
+
+
+def _match(modules: dict[str, str], name: str) -> str:
+    return next((module for module, pattern in modules.items() if re.fullmatch(pattern, name)), "")

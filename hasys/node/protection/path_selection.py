@@ -1,0 +1,273 @@
+"""Decide which directories and files belong to a service.
+
+Replicating too little loses data at a failover. Replicating too much makes another program's directory read-only on
+the Standby. A path is therefore selected only if the service uses it and no unrelated package owns it.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path, PurePosixPath
+
+MAX_CONFIG_FILES = 2000
+MAX_CONFIG_BYTES = 256 << 10
+"""The limits of the search for paths in the configuration."""
+
+_CONFIG_PARENTS = ("/etc/opt", "/etc", "/usr/local/etc")
+_SHARED_CONFIG_DIRECTORIES = ("/etc/default", "/etc/sysconfig")
+"""The directories that hold one file for each service."""
+_DATA_PARENTS = (
+    "/var/lib/private", "/var/lib", "/var/spool", "/var/cache", "/var/log", "/var/opt", "/var/local", "/var/www",
+    "/srv",
+)  # fmt: skip
+"""The directories in which each service has a subdirectory."""
+_STATE_PARENTS = ("/var/lib", "/var/spool", "/var/opt", "/srv")
+_VOLATILE = ("/dev", "/proc", "/run", "/sys", "/tmp", "/var/tmp", "/var/log/journal")  # noqa: S108  # Only compared.
+_SOFTWARE = (
+    "/bin", "/boot", "/lib", "/lib64", "/sbin", "/snap",
+    "/usr/bin", "/usr/lib", "/usr/lib64", "/usr/libexec", "/usr/sbin", "/usr/share",
+    "/usr/local/bin", "/usr/local/lib", "/usr/local/libexec", "/usr/local/sbin", "/usr/local/share",
+)  # fmt: skip
+_SHARED_DIRECTORIES = frozenset((
+    "/", "/etc", "/home", "/media", "/mnt", "/opt", "/root", "/usr", "/usr/local", "/var", *_CONFIG_PARENTS,
+    *_DATA_PARENTS,
+)) - {"/var/www"}  # fmt: skip
+_INACTIVE_CONFIG = re.compile(
+    r"^\.|-available$|^examples?$|\.(dpkg-\w+|ucf-\w+|rpmnew|rpmsave|bak|orig|hasys-old\d*)$|~$"
+)
+_PATH = re.compile(r"""(?:^|(?<=[\s"'=,:({\[>])|(?<=:-)|(?<=^-\w))(?:file://)?(/[\w.@+-][\w.@+/-]*)""")
+_QUOTED_PATH = re.compile(r"""["'](/[^"'\n]* [^"'\n]*)["']""")
+_HOME = re.compile(r"(?<!\S)~([a-z_][\w-]*)")
+_COMMENT = re.compile(r"^\s*(;|//|%).*|(^|\s)#.*")
+
+
+@dataclass(frozen=True, slots=True)
+class PathEvidence:
+    """The paths that may belong to a service, by how they were found."""
+
+    names: Collection[str]
+    """The names of the service's unit, packages and users."""
+    used: Collection[str] = ()
+    """The files that are open for writing, and the state and working directories."""
+    declared: Collection[str] = ()
+    """The paths in the unit and on the command lines."""
+    packaged: Collection[str] = ()
+    """The files and directories of the service's packages."""
+    created: Collection[str] = ()
+    """The home directories of the service's users, and the paths in the packages' installation scripts."""
+
+
+@dataclass(slots=True)
+class PathSelection:
+    """The paths of a service, by what hasys does with them."""
+
+    config_directories: set[str] = field(default_factory=set)
+    data_directories: set[str] = field(default_factory=set)
+    files: set[str] = field(default_factory=set)
+    dependencies: set[str] = field(default_factory=set)
+    """The paths that the service reads and that belong to something else."""
+    unreplicated: set[str] = field(default_factory=set)
+    """The files that the service writes in a directory that it shares with other programs."""
+    settings: list[tuple[str, str]] = field(default_factory=list)
+    """The location, as FILE:LINE, and the text of every configuration line that is not a comment."""
+
+    @property
+    def directories(self) -> set[str]:
+        return self.config_directories | self.data_directories
+
+
+def is_within(path: str, directories: Iterable[str]) -> bool:
+    """Return whether the path is one of the directories or lies below one."""
+    return any(f"{path}/".startswith(f"{directory}/") for directory in directories)
+
+
+def find_paths(text: str) -> list[str]:
+    """Return the absolute paths in a command line argument or a line of configuration."""
+    return [*_PATH.findall(text), *_QUOTED_PATH.findall(text)]
+
+
+class PathSelector:
+    """Selects the paths of one service."""
+
+    def __init__(
+        self,
+        evidence: PathEvidence,
+        is_foreign: Callable[[str], bool],
+        home_of: Callable[[str], str],
+        root: Path = Path("/"),
+    ) -> None:
+        """Create the selector for the file system at ``root``.
+
+        ``is_foreign`` returns whether a path belongs only to packages that are unrelated to the service. ``home_of``
+        returns the home directory of a user, or "".
+        """
+        self._evidence = evidence
+        self._is_foreign = is_foreign
+        self._home_of = home_of
+        self._root = root
+        self._selection = PathSelection()
+
+    def select(self, added: Collection[str] = (), skipped: Collection[str] = ()) -> PathSelection:
+        """Return the service's paths, with the user's ``added`` paths and without the ``skipped`` ones."""
+        evidence, selection = self._evidence, self._selection
+        for path in self._existing((*self._conventional_paths(), *evidence.packaged)):
+            self._consider_by_name(path)
+        for path in self._existing(evidence.created):
+            if is_within(path, ("/srv",)):
+                self._consider_data(path)
+            else:
+                self._consider_by_name(path)
+        for path in self._existing(evidence.declared):
+            self._consider_declared(path)
+        for path in self._existing(evidence.used):
+            self._consider_used(path)
+        for path in self._existing(added):
+            self._add(path)
+        self._follow_configuration()
+        self._simplify(set(self._existing(skipped)))
+        return selection
+
+    def _conventional_paths(self) -> Iterator[str]:
+        for name in self._evidence.names:
+            yield from (f"{parent}/{name}" for parent in (*_SHARED_CONFIG_DIRECTORIES, *_STATE_PARENTS))
+            for parent in _CONFIG_PARENTS:
+                yield from (f"{parent}/{name}{suffix}" for suffix in ("", ".conf", ".d"))
+
+    def _consider_by_name(self, path: str) -> None:
+        """Select the configuration or state directory around a path if it is named after the service."""
+        entry = _entry_below(path, (*_SHARED_CONFIG_DIRECTORIES, *_CONFIG_PARENTS, *_STATE_PARENTS))
+        is_candidate = entry and (is_within(entry, _CONFIG_PARENTS) or self._is_directory(entry))
+        if is_candidate and self._is_named_after_service(entry) and not self._is_foreign(entry):
+            self._add(entry)
+
+    def _consider_declared(self, path: str) -> None:
+        entry = _entry_below(path, (*_SHARED_CONFIG_DIRECTORIES, *_CONFIG_PARENTS))
+        if entry and not self._is_foreign(entry):
+            self._add(entry)
+        elif is_within(path, _CONFIG_PARENTS) or not self._is_directory(path):
+            self._selection.dependencies.add(path)
+            self._read_settings(path if not is_within(path, (*_SOFTWARE, *_VOLATILE)) else "")
+            self._consider_data(path)
+        else:
+            self._consider_data(path)
+
+    def _consider_used(self, path: str) -> None:
+        if is_within(path, _CONFIG_PARENTS):
+            self._consider_declared(path)
+        elif not (
+            self._consider_data(path, is_used=True)
+            or self._is_directory(path)
+            or is_within(path, (*_VOLATILE, "/var/log"))
+        ):
+            self._selection.unreplicated.add(path)
+
+    def _consider_data(self, path: str, *, is_used: bool = False) -> bool:
+        """Select the data directory around a path, and return whether there is one.
+
+        A cache counts only while it is in use, and the service's own logs stay on each node.
+        """
+        if is_within(path, (*_VOLATILE, *_SOFTWARE, *_CONFIG_PARENTS)):
+            return False
+        directory = _entry_below(path, _DATA_PARENTS)
+        if not directory and (is_used or self._is_directory(path)):
+            directory = path if self._is_directory(path) else os.path.dirname(path)
+        if (
+            not directory
+            or directory in _SHARED_DIRECTORIES
+            or not self._is_directory(directory)
+            or (is_within(directory, ("/var/cache",)) and not is_used)
+            or (is_within(directory, ("/var/log",)) and self._is_named_after_service(directory))
+            or (self._is_foreign(directory) and not is_within(directory, ("/var/www", "/srv")))
+        ):
+            return False
+        self._selection.data_directories.add(directory)
+        return True
+
+    def _add(self, path: str) -> None:
+        selection = self._selection
+        if not self._is_directory(path):
+            selection.files.add(path)
+        elif is_within(path, _CONFIG_PARENTS):
+            selection.config_directories.add(path)
+        else:
+            selection.data_directories.add(path)
+
+    def _follow_configuration(self) -> None:
+        """Read the selected configuration, and consider the paths that it mentions."""
+        selection = self._selection
+        nested = (file for directory in sorted(selection.config_directories) for file in self._walk(directory))
+        for file in islice((*sorted(selection.files), *nested), MAX_CONFIG_FILES):
+            self._read_settings(file)
+        mentioned = [
+            path
+            for _, line in selection.settings
+            for path in (*find_paths(line), *map(self._home_of, _HOME.findall(line)))
+        ]
+        for path in self._existing(mentioned):
+            is_local = is_within(path, (*_VOLATILE, "/var/log", "/var/cache")) or path in _SHARED_DIRECTORIES
+            if not self._consider_data(path) and not is_local:
+                selection.dependencies.add(path)
+
+    def _walk(self, directory: str) -> Iterator[str]:
+        for parent, directories, files in os.walk(self._at(directory)):
+            directories[:] = sorted(name for name in directories if not _INACTIVE_CONFIG.search(name))
+            for name in sorted(files):
+                if not _INACTIVE_CONFIG.search(name):
+                    yield self._name_of(Path(parent, name))
+
+    def _read_settings(self, file: str) -> None:
+        with suppress(OSError):
+            if file and self._at(file).is_file() and self._at(file).stat().st_size <= MAX_CONFIG_BYTES:
+                content = self._at(file).read_bytes()
+                lines = [] if b"\0" in content else content.decode(errors="replace").splitlines()
+                active = ((number, _COMMENT.sub("", line).strip()) for number, line in enumerate(lines, 1))
+                self._selection.settings += [(f"{file}:{number}", line) for number, line in active if line]
+
+    def _simplify(self, skipped: Collection[str]) -> None:
+        """Drop the skipped paths, and every path that a selected directory contains."""
+        selection = self._selection
+        kept = {directory for directory in selection.directories if not is_within(directory, skipped)}
+        outermost = {directory for directory in kept if not is_within(directory, kept - {directory})}
+        selection.config_directories &= outermost
+        selection.data_directories &= outermost
+        selection.files = {path for path in selection.files if not is_within(path, (*outermost, *skipped))}
+        covered = (*outermost, *selection.files, *skipped)
+        selection.unreplicated = {path for path in selection.unreplicated if not is_within(path, covered)}
+        selection.dependencies = {
+            path
+            for path in selection.dependencies - _SHARED_DIRECTORIES
+            if not is_within(path, (*covered, *_VOLATILE, "/var/log"))
+        }
+
+    def _is_named_after_service(self, path: str) -> bool:
+        name = PurePosixPath(path).name
+        return any(re.match(rf"{re.escape(known)}\d*($|\.)", name) for known in self._evidence.names)
+
+    def _existing(self, paths: Iterable[str]) -> Iterator[str]:
+        """Yield the real path of each existing path. For /a/b/c%d.log, which is found as /a/b/c, that is /a/b."""
+        for path in dict.fromkeys(paths):
+            candidates = [path, os.path.dirname(path.rstrip("/"))] if _entry_below(path, _DATA_PARENTS) else [path]
+            for candidate in candidates:
+                if candidate.startswith("/") and os.path.exists(self._at(candidate)):
+                    yield self._name_of(Path(os.path.realpath(self._at(candidate))))
+                    break
+
+    def _is_directory(self, path: str) -> bool:
+        return self._at(path).is_dir()
+
+    def _at(self, path: str) -> Path:
+        return self._root / path.lstrip("/")
+
+    def _name_of(self, file: Path) -> str:
+        return str("/" / file.relative_to(self._root))
+
+
+def _entry_below(path: str, parents: Iterable[str]) -> str:
+    """Return the part of a path that is directly below the first of the ``parents`` that contains it, or ""."""
+    parent = next((parent for parent in parents if is_within(path, (parent,))), path)
+    return "" if parent == path else f"{parent}/{path.removeprefix(f'{parent}/').partition('/')[0]}"

@@ -1,0 +1,121 @@
+"""Read from /proc what the processes of a service run, write and listen on."""
+
+from __future__ import annotations
+
+import os
+import socket
+import stat
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from ipaddress import IPv6Address, ip_address
+from pathlib import Path
+
+from hasys.linux import procfs, syscalls
+from hasys.model.service_protection import Listener
+
+_TCP_LISTEN, _UDP_UNCONNECTED = "0A", "07"
+_IP_PKTINFO = 8
+_DELETED = " (deleted)"
+
+
+@dataclass(slots=True)
+class ProcessFacts:
+    """The combined facts about several processes."""
+
+    names: list[str] = field(default_factory=list)
+    arguments: list[str] = field(default_factory=list)
+    executables: set[str] = field(default_factory=set)
+    libraries: set[str] = field(default_factory=set)
+    working_directories: set[str] = field(default_factory=set)
+    written_files: set[str] = field(default_factory=set)
+    uids: set[int] = field(default_factory=set)
+    gids: set[int] = field(default_factory=set)
+    sockets: dict[int, tuple[int, int]] = field(default_factory=dict)
+    """A process ID and a descriptor for the inode of each socket."""
+
+
+def list_cgroup_processes(cgroup: Path) -> list[int]:
+    """Return the processes in a cgroup and in the cgroups below it."""
+    return sorted(int(pid) for file in cgroup.rglob("cgroup.procs") for pid in procfs.read_value(file).split())
+
+
+def inspect_processes(pids: Iterable[int]) -> ProcessFacts:
+    """Return the facts about the processes. A process that exits meanwhile is skipped."""
+    facts = ProcessFacts()
+    for pid in pids:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            _inspect_process(pid, facts)
+    return facts
+
+
+def _inspect_process(pid: int, facts: ProcessFacts) -> None:
+    directory = Path(f"/proc/{pid}")
+    facts.executables.add(os.readlink(directory / "exe").removesuffix(_DELETED))
+    facts.names.append(procfs.read_value(directory / "comm"))
+    facts.arguments += os.fsdecode((directory / "cmdline").read_bytes()).split("\0")
+    facts.working_directories.add(os.readlink(directory / "cwd"))
+    for line in (directory / "status").read_text(errors="replace").splitlines():
+        if line.startswith(("Uid:", "Gid:")):
+            (facts.uids if line[0] == "U" else facts.gids).add(int(line.split()[2]))
+    for line in os.fsdecode((directory / "maps").read_bytes()).splitlines():
+        _, permissions, *_, path = line.split(maxsplit=5)
+        if path.startswith("/") and "x" in permissions:
+            facts.libraries.add(path.removesuffix(_DELETED))
+        elif path.startswith("/") and permissions == "rw-s" and not path.endswith(_DELETED):
+            facts.written_files.add(path)
+    for link in (directory / "fd").iterdir():
+        with suppress(FileNotFoundError):
+            info = link.stat()
+            if stat.S_ISSOCK(info.st_mode):
+                facts.sockets[info.st_ino] = pid, int(link.name)
+            elif stat.S_ISREG(info.st_mode) and info.st_nlink and link.lstat().st_mode & stat.S_IWUSR:
+                facts.written_files.add(os.readlink(link))
+
+
+def find_listeners(sockets: Mapping[int, tuple[int, int]]) -> tuple[Listener, ...]:
+    """Return those of the sockets that wait for clients.
+
+    A UDP socket on an ephemeral port is left out, because programs open such sockets for their own requests.
+    """
+    low, high = map(int, procfs.read_value(Path("/proc/sys/net/ipv4/ip_local_port_range")).split())
+    listeners = set()
+    for protocol, host, port, inode in read_listening_sockets():
+        if inode in sockets and (protocol == "tcp" or not low <= port <= high):
+            is_ambiguous = protocol == "udp" and ip_address(host).is_unspecified
+            listeners.add(Listener(protocol, port, host, is_ambiguous and _ignores_destination(*sockets[inode])))
+    return tuple(sorted(listeners))
+
+
+def read_listening_sockets() -> Iterator[tuple[str, str, int, int]]:
+    """Yield the protocol, address, port and inode of every listening socket of this machine."""
+    for protocol, state in (("tcp", _TCP_LISTEN), ("udp", _UDP_UNCONNECTED)):
+        for table in (protocol, f"{protocol}6"):
+            for line in procfs.read_value(Path(f"/proc/net/{table}")).splitlines()[1:]:
+                fields = line.split()
+                if fields[3] == state:
+                    host, _, port = fields[1].partition(":")
+                    yield protocol, _decode_address(host), int(port, 16), int(fields[9])
+
+
+def _decode_address(text: str) -> str:
+    """Decode an address that the kernel prints as 32-bit words in the machine's byte order."""
+    words = (int(text[start : start + 8], 16).to_bytes(4, sys.byteorder) for start in range(0, len(text), 8))
+    address = ip_address(b"".join(words))
+    return str(address.ipv4_mapped or address if isinstance(address, IPv6Address) else address)
+
+
+def _ignores_destination(pid: int, descriptor: int) -> bool:
+    """Return whether a UDP socket is known not to request the destination address of the IPv4 datagrams."""
+    with suppress(OSError), ExitStack() as stack:
+        pidfd = syscalls.pidfd_open(pid)
+        stack.callback(os.close, pidfd)
+        duplicate = stack.enter_context(socket.socket(fileno=syscalls.pidfd_getfd(pidfd, descriptor)))
+        if duplicate.family == socket.AF_INET6 and (
+            duplicate.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)
+            or duplicate.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO)
+        ):
+            return False
+        return not duplicate.getsockopt(socket.IPPROTO_IP, _IP_PKTINFO)
+    return False

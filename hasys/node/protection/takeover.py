@@ -1,0 +1,60 @@
+"""Stop a service on this machine, and make sure that only hasys starts it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from hasys.model.service_protection import Takeover
+from hasys.node.protection.programs import show_unit, systemctl
+from hasys.resources.systemd_unit.systemctl import UnitStatus
+from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
+
+SYSTEM_UNIT_DIR = Path("/etc/systemd/system")
+ALIAS_DIR = Path("/usr/local/lib/systemd/system")
+"""A directory in which a link gives a unit another name without enabling it."""
+SOCKET_DROP_IN = "hasys-sockets.conf"
+"""The drop-in that starts the socket units of a service together with it. It is also the record of these units."""
+
+
+def take_over(request: Takeover) -> None:
+    """Disable and stop the service and its socket units, and create the directories that its group replicates."""
+    status = show_unit(request.unit)
+    # 'systemctl disable' removes a unit's aliases. rsyslog cannot start without its alias, and scripts use others.
+    for link in alias_links(status):
+        if not link.is_symlink():
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(status["FragmentPath"])
+    if request.sockets:
+        file, names = socket_drop_in(request.unit), " ".join(request.sockets)
+        text = (
+            f"# Written by 'hasys protect' and removed by 'hasys unprotect'.\n[Unit]\nRequires={names}\nAfter={names}\n"
+        )
+        file.parent.mkdir(exist_ok=True)
+        replace_file(file, text.encode(), PUBLIC_MODE)
+    sockets = [name for name in status.get_list("TriggeredBy") if name.endswith(".socket")]
+    systemctl("disable", "--", request.unit, *sockets)
+    systemctl("daemon-reload")
+    systemctl("stop", "--", *sockets, request.unit)
+    for directory in request.directories:
+        Path(directory).mkdir(parents=True, exist_ok=True)
+
+
+def socket_drop_in(unit: str) -> Path:
+    return SYSTEM_UNIT_DIR / f"{unit}.d" / SOCKET_DROP_IN
+
+
+def read_socket_units(unit: str) -> list[str]:
+    """Return the socket units that :func:`take_over` tied to a service."""
+    return _read_setting(socket_drop_in(unit), "Requires")
+
+
+def alias_links(status: UnitStatus) -> Iterator[Path]:
+    """Yield the links that preserve the aliases of a unit while it is disabled."""
+    if status["FragmentPath"] and "@" not in status["Id"]:
+        yield from (ALIAS_DIR / name for name in _read_setting(Path(status["FragmentPath"]), "Alias"))
+
+
+def _read_setting(file: Path, name: str) -> list[str]:
+    return " ".join(re.findall(rf"^{name}=(.*)", read_or_empty(file).decode(errors="replace"), re.MULTILINE)).split()
