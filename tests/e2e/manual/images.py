@@ -16,7 +16,7 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.e2e.install.bare_machine import PATH
-from tests.e2e.install.root_filesystems import CACHE_DIR, ensure_rootfs
+from tests.e2e.install.root_filesystems import CACHE_DIR, MIRROR_DIR, ensure_rootfs
 
 MIRRORED_PACKAGES = (
     "ansible-core", "bind9", "bind9-dnsutils", "curl", "etcd-client", "etcd-server", "fence-agents", "firewalld",
@@ -73,18 +73,37 @@ class Images:
 
     def without_hasys(self, software: Sequence[str] = ()) -> str:
         """Return a Debian server with the packages ``software``."""
-        return _with_software(_add_layer(self._rootfs, _COMMON_SCRIPT), software)
+        return self._with_software(_add_layer(self._rootfs, _COMMON_SCRIPT), software)
 
     def with_hasys(self, software: Sequence[str] = ()) -> str:
         """Return a Debian server with hasys and the packages ``software``."""
         common = _add_layer(self._rootfs, _COMMON_SCRIPT)
         installed = _add_layer(common, f"apt-get -y -qq install /tmp/{self.package.name}", [self.package])
-        layers = _with_software(installed, software)
+        layers = self._with_software(installed, software)
         return f"{self._checkout_layer}:{layers}" if self._checkout_layer else layers
 
+    def _with_software(self, lower: str, software: Sequence[str]) -> str:
+        if not software:
+            return lower
+        index = Path(f"{self._rootfs}{MIRROR_DIR}/Packages").read_text().splitlines()
+        if all(f"Package: {name}" in index for name in software):
+            return _add_layer(lower, f"apt-get -y -qq install {' '.join(sorted(software))}")
+        return _add_layer(lower, "apt-get -y -qq --no-install-recommends install /tmp/*.deb", self._download(software))
 
-def _with_software(lower: str, software: Sequence[str]) -> str:
-    return _add_layer(lower, f"apt-get -y -qq install {' '.join(sorted(software))}") if software else lower
+    def _download(self, software: Sequence[str]) -> list[Path]:
+        """Return packages that the machines' mirror lacks, with their dependencies, from the sources of this host."""
+        key = repr((self._rootfs, sorted(software)))
+        directory = CACHE_DIR / "downloads" / hashlib.sha256(key.encode()).hexdigest()[:12]
+        if not (directory / "complete").exists():
+            (directory / "partial").mkdir(parents=True, exist_ok=True)
+            subprocess.run(
+                ["apt-get", "-y", "-qq", "--download-only", "--no-install-recommends", "-o", "Debug::NoLocking=1",
+                 "-o", f"Dir::State::status={self._rootfs}/var/lib/dpkg/status", "-o", "Dir::Cache::pkgcache=",
+                 "-o", f"Dir::Cache::archives={directory}", "install", *software],
+                check=True, stdin=subprocess.DEVNULL,
+            )  # fmt: skip
+            (directory / "complete").touch()
+        return sorted(directory.glob("*.deb"))
 
 
 def _add_layer(lower: str, script: str, files: Sequence[Path] = ()) -> str:

@@ -73,17 +73,19 @@ class Servers:
             if "postgresql" in software:  # Real servers do not share a system identifier.
                 self[name].run("pg_dropcluster --stop 15 main && pg_createcluster --start 15 main")
 
-    def create_cluster(self, software: Sequence[str] = ()) -> None:
+    def create_cluster(self, software: Sequence[str] = (), *, profile: str = "") -> None:
         """Boot n1, n2 and w, and create the cluster ``shop`` with the tutorial's commands.
 
         The two servers have the Debian packages ``software``. A machine that the test has already booted is used as it
-        is.
+        is. ``profile`` replaces the default timing profile.
         """
         self.boot(*(name for name in ("n1", "n2") if name not in self.machines), software=software)
         if "w" not in self.machines:
             self.boot("w")
         tutorial = Reader(self, "tutorial/first-cluster.md", ["Create the cluster"])
         tutorial.remaining = [step for step in tutorial.remaining if step.text.startswith("hasys ")]
+        if profile:
+            tutorial.values["hasys init"] = f"hasys init --profile {profile}"
         tutorial.run_rest()
         tutorial.assert_finished()
 
