@@ -51,6 +51,7 @@ EXAMPLES: dict[str, list[str]] = {
     "events": ["hasys events web", "hasys events --since 2h --type Warning"],
     "history": ["hasys history web"],
     "logs": ["hasys logs n2 -n 50"],
+    "diff": ["hasys diff crm", "hasys diff crm --accept file:/etc/default/mariadb --reason 'n2 has less memory'"],
     "networks": ["hasys networks"],
     "check": ["hasys check --context /etc/nagios/hasys/client.yaml"],
     "manager install": [

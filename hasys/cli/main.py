@@ -140,6 +140,12 @@ COMMANDS = {
         msg("help_summary.logs", "Print the log of hasys's processes on a node."),
         _INSPECT,
     ),
+    "diff": LazyCommand(
+        "hasys.cli.commands.diff",
+        "diff",
+        msg("help_summary.diff", "Show how the Standby differs from the Active."),
+        _INSPECT,
+    ),
     "networks": LazyCommand(
         "hasys.cli.commands.networks",
         "networks",

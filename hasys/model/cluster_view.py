@@ -322,6 +322,12 @@ class Group:
     seen: GroupObservation = field(default_factory=GroupObservation)
     replicas: Mapping[str, Mapping[str, DatabaseReplica]] = field(default_factory=dict)
     """The PostgreSQL replicas, by resource name and then by node."""
+    differences: Mapping[str, str] = field(default_factory=dict)
+    """A summary for each node whose differences from ``compared_with`` would break the service.
+
+    They affect only the reported redundancy, and never a placement decision.
+    """
+    compared_with: str = ""
 
     @property
     def has_data(self) -> bool:

@@ -141,6 +141,24 @@ _REASONS = (
         measures="the time since the group was assigned to this node",
     ),
     EventReason(
+        "StandbyDiffers", W, "{group} may not work on another node as it does on {node}: {cause}",
+        meaning="A node differs from the Active in something that the service needs, such as a package or a "
+        "configuration file. An automatic failover still takes place.",
+        advice="Run `hasys diff GROUP`. Make the nodes equal, or accept the difference if it is intended.",
+    ),
+    EventReason(
+        "StandbyMatches", N, "the nodes of {group} no longer differ in a way that would break the service",
+        meaning="Every breaking difference between the nodes was removed or accepted.",
+    ),
+    EventReason(
+        "DifferenceAccepted", N, "{actor} accepted a difference between the nodes of {group}: {cause}",
+        meaning="A user declared a difference to be intended. It is reported again if it changes.",
+    ),
+    EventReason(
+        "AcceptanceRevoked", N, "{actor} revoked the acceptance of a difference between the nodes of {group}: {cause}",
+        meaning="A difference that had been accepted counts again.",
+    ),
+    EventReason(
         "GroupFailed", C, "{group} failed: {cause}",
         meaning="The group is not running, and moving it would not help now. It is retried with backoff.",
         advice="Run `hasys describe` on the failed resource to see its exit status and output. Fix the problem, then "

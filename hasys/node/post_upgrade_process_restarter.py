@@ -390,7 +390,7 @@ class RestartPreconditions:
             )
         self._member_names = [node.name for node in status.nodes]
         problem = describe_degradation(status, self._redundant)
-        self._redundant |= {group.name for group in status.groups if group.redundant}
+        self._redundant |= {group.name for group in status.groups if group.redundant or group.only_differences}
         if problem or not serves or role != "guard":
             return problem
         try:
@@ -422,7 +422,7 @@ def describe_degradation(status: api.StatusResponse, redundant: Collection[str])
     not_redundant = [
         msg("renew.group_not_redundant", "{group} is not redundant", group=group.name)
         for group in status.groups
-        if group.name in redundant and not (group.redundant or group.stopped)
+        if group.name in redundant and not (group.redundant or group.only_differences or group.stopped)
     ]
     return join_texts(", ", unready + not_redundant)
 

@@ -24,6 +24,27 @@ STABLE_SECONDS = 5.0
 
 def explain_not_redundant(group: Group, view: ClusterView) -> str:
     """Return why the group would not survive the loss of its node, or "" if it would."""
+    return explain_no_takeover(group, view) or _explain_differences(group, view)
+
+
+def _explain_differences(group: Group, view: ClusterView) -> str:
+    """Return how a node to which the group could fail over differs from the Active, or "".
+
+    One such node is enough, because the choice of the next node ignores differences.
+    """
+    if group.compared_with != group.assignment.node:
+        return ""
+    for node, summary in group.differences.items():
+        is_usable = node in view.nodes and not node_selection.find_obstacle(node, group, view)
+        if is_usable and not node_selection.explain_manual_only(node, group, view):
+            return msg(
+                "placement.differences", "{summary}; see 'hasys diff {group}'", summary=summary, group=group.name
+            )
+    return ""
+
+
+def explain_no_takeover(group: Group, view: ClusterView) -> str:
+    """Return why no other node would take the group over after the loss of its node, or "" if one would."""
     if group.quorum_override_holder:
         return msg(
             "placement.override_may_serve", "{node} may be serving the group", node=group.quorum_override_holder

@@ -19,6 +19,8 @@ from anyio.abc import TaskGroup
 
 from hasys.api.client import Client, from_node_config
 from hasys.api.schema.kinds import Ref
+from hasys.comparison.collector import Collector
+from hasys.comparison.machine import Machine
 from hasys.config import ARBITER, TAKEOVER_POLICIES, NodeCommand, NodeConfig
 from hasys.guard import client as guard_client
 from hasys.linux import memory_lock, procfs
@@ -35,6 +37,7 @@ from hasys.reconciler.delegated_operations import CommandExecutor
 from hasys.reconciler.dns_targets import find_dns_target
 from hasys.reconciler.drill_scheduler import DrillScheduler
 from hasys.reconciler.drills import DrillCoordinator
+from hasys.reconciler.fact_reporter import FactReporter
 from hasys.reconciler.farm_lookup_for_address_drivers import find_farm
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.group_reconciler import GroupReconciler
@@ -208,6 +211,10 @@ class Agent:
         self.networks = NetworkWatcher(config, self.cache, registrar, self.addresses, self.guard)
         preflight = Preflight(config.name, mounts, systemctl, registrar.find_local_address_conflict)
         self.readiness = StandbyReadiness(config.name, self.cache, preflight.check_group, self.monitors.send_metrics)
+        collector = Collector(Machine(), (config.name, *config.me.addresses))
+        self.fact_reporter = FactReporter(
+            config.name, self.cache, collector, store.exchange_facts, f"{base_cgroup.path.name}/{GROUPS_DIR}"
+        )
         self._databases = databases = PostgresReplicaManager(
             postgres_replicas.PostgresContext(
                 config.name,
@@ -330,6 +337,7 @@ class Agent:
             "membersender": self.member_sender.run,
             "monitormanager": self.monitors.run,
             "standbyreadiness": self.readiness.run,
+            "factreporter": self.fact_reporter.run,
             "networkwatcher": self.networks.run,
             "supervision": self._supervision.run,
             "reboothandler": self.reboot_handler.run,

@@ -161,6 +161,10 @@ class StoreClient:
         """Save a file in the store. See :meth:`Client.save_file`."""
         await self._client.save_file(request)
 
+    async def exchange_facts(self, request: api_pb2.ExchangeFactsRequest) -> api_pb2.ExchangeFactsResponse:
+        """Send facts for the comparison of nodes. See :meth:`Client.exchange_facts`."""
+        return await self._client.exchange_facts(request)
+
     async def report(self, report: AgentReport) -> Sequence[str]:
         """Send a report and return one line for each item that the store refused. Raises ``HasysError``."""
         statuses = [api_pb2.StatusReport(key=ref.key(), status=status) for ref, status in report.statuses.items()]

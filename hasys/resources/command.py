@@ -16,6 +16,7 @@ import anyio
 
 from hasys.api.schema.kinds.command import KIND
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model.coded_messages import concat
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
@@ -124,6 +125,9 @@ COMMAND = Implementation(
         context, resource.spec, factory.build_service_paths(context)
     ),
     preflight=lambda resource, context: explain_cannot_start(resource.spec.run, context),
+    requirements=lambda resource: Requirements(
+        helpers=(Invocation.of(resource.spec.run), Invocation.of(resource.spec.undo))
+    ),
     may_provide=True,
     create_drill_driver=lambda resource, context, sandbox: CommandDriver(context, resource.spec, sandbox.paths),
 )

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Generic
 import anyio
 
 from hasys.api.schema.kinds.base import ResourceKind, ResourceT
+from hasys.comparison.requirements import Requirements
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 
@@ -53,6 +54,8 @@ class Implementation(Generic[ResourceT]):
     """Return a new driver. The factory has the dependencies that drivers share."""
     preflight: Callable[[ResourceT, PreflightContext], Awaitable[str]] | None = None
     """Return what this node certainly lacks to run the resource and how to fix it, or ""."""
+    requirements: Callable[[ResourceT], Requirements] = lambda resource: Requirements()
+    """Return the units, commands and files from which the comparison of nodes discovers the dependencies."""
     may_provide: bool = False
     """Whether the resource may create a file or a device for later resources."""
     create_drill_driver: Callable[[ResourceT, DriverContext, DrillSandbox], Driver] | None = None

@@ -18,6 +18,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.kinds.share import KIND
+from hasys.comparison.requirements import Invocation, Requirements
 from hasys.linux.disks.mount_namespaces import mount_table
 from hasys.linux.disks.mounts_holding_disk import is_below
 from hasys.model.coded_messages import concat, msg
@@ -303,6 +304,13 @@ def create_share_driver(context: DriverContext, resource: pb.Share) -> ShareDriv
     return ShareDriver(context, NfsExporter(spec, meta.uid))
 
 
+def _requirements(resource: pb.Share) -> Requirements:
+    is_smb = resource.spec.protocol == pb.ShareSpec.SMB
+    return Requirements(helpers=(Invocation(("smbd" if is_smb else "exportfs",)),))
+
+
 SHARE = Implementation(
-    kind=KIND, create_driver=lambda resource, context, factory: create_share_driver(context, resource)
+    kind=KIND,
+    create_driver=lambda resource, context, factory: create_share_driver(context, resource),
+    requirements=_requirements,
 )

@@ -1,4 +1,4 @@
-"""Read the validity period of a certificate (RFC 5280, section 4.1) from its file.
+"""Read the validity period and the names of a certificate (RFC 5280, section 4.1) from its file.
 
 The module parses the file itself, because a running process has no other use for a certificate library.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import binascii
 import datetime
+import ipaddress
 import math
 import time
 from dataclasses import dataclass
@@ -19,6 +20,10 @@ EXPIRY_WARNING_SECONDS = 60 * 86_400.0
 """How long before a certificate expires the warnings begin."""
 _VERSION, _UTC_TIME = 0xA0, 0x17
 """The DER tags of a certificate's optional first field, and of a time with a two-digit year."""
+_EXTENSIONS, _IP_ADDRESS = 0xA3, 0x87
+"""The DER tags of a certificate's extensions, and of an address among its alternative names."""
+_ALTERNATIVE_NAMES = b"\x55\x1d\x11"
+"""The object identifier 2.5.29.17."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,39 @@ def read_validity(certificate: Path) -> Validity:
         raise ConfigRefused(
             msg("certificate_file.not_pem", "{path}: not a PEM certificate", path=certificate)
         ) from None
+
+
+def read_names(certificate: Path) -> set[str]:
+    """Return the names in the subject and the alternative names of a PEM certificate. Raise ``ConfigRefused``.
+
+    The result also contains ``self-signed`` if the subject is the issuer.
+    """
+    try:
+        der = _first_certificate_der(certificate.read_text("ascii"))
+        signed_part = _children(_children(_children(der)[0][1])[0][1])
+        issuer, _, subject = (content for _, content in signed_part[3 if signed_part[0][0] == _VERSION else 2 :][:3])
+        names = [_children(_children(part)[0][1])[1][1] for _, part in _children(subject)]
+        for tag, content in signed_part:
+            for _, extension in _children(_children(content)[0][1]) if tag == _EXTENSIONS else ():
+                if (fields := _children(extension))[0][1] == _ALTERNATIVE_NAMES:
+                    names += (
+                        str(ipaddress.ip_address(name)).encode() if kind == _IP_ADDRESS else name
+                        for kind, name in _children(_children(fields[-1][1])[0][1])
+                    )
+    except (OSError, ValueError, IndexError):
+        raise ConfigRefused(
+            msg("certificate_file.not_pem", "{path}: not a PEM certificate", path=certificate)
+        ) from None
+    return {name.decode(errors="replace") for name in names} | ({"self-signed"} if issuer == subject else set())
+
+
+def _children(der: bytes) -> list[tuple[int, bytes]]:
+    """Return the tag and the content of each DER element in a series."""
+    elements, offset = [], 0
+    while offset < len(der):
+        tag, begin, offset = _read_der_element(der, offset)
+        elements.append((tag, der[begin:offset]))
+    return elements
 
 
 def is_clock_behind(certificate: Path, now: float | None = None) -> bool:

@@ -1780,6 +1780,26 @@ class GroupView(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class DifferencesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAME_FIELD_NUMBER: _builtins.int
     MODE_FIELD_NUMBER: _builtins.int
     FAILOVER_MODE_FIELD_NUMBER: _builtins.int
@@ -1805,6 +1825,9 @@ class GroupView(_message.Message):
     LABELS_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
     DRILL_OVERDUE_FIELD_NUMBER: _builtins.int
+    DIFFERENCES_FIELD_NUMBER: _builtins.int
+    ONLY_DIFFERENCES_FIELD_NUMBER: _builtins.int
+    NOTABLE_DIFFERENCES_FIELD_NUMBER: _builtins.int
     SEATS_FIELD_NUMBER: _builtins.int
     HELD_BY_FIELD_NUMBER: _builtins.int
     FORCED_FIELD_NUMBER: _builtins.int
@@ -1830,6 +1853,10 @@ class GroupView(_message.Message):
     """An operator stopped the group. `reason` names the operator and the cause."""
     drill_overdue: _builtins.bool
     """Two scheduled drills were due since the most recent one."""
+    only_differences: _builtins.bool
+    """The group is not redundant, and `differences` is the only cause."""
+    notable_differences: _builtins.int
+    """The number of differences that are neither breaking nor accepted."""
     held_by: _builtins.str
     """Without a majority: the responding member, if the group serves there."""
     forced: _builtins.bool
@@ -1877,6 +1904,10 @@ class GroupView(_message.Message):
         """The most recent drill."""
 
     @_builtins.property
+    def differences(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """For each node with differences from the Active that would break the service and are not accepted, a summary."""
+
+    @_builtins.property
     def seats(self) -> _containers.RepeatedCompositeFieldContainer[Global___SeatView]:
         """For a farm: the instance on each of its nodes."""
 
@@ -1912,6 +1943,9 @@ class GroupView(_message.Message):
         labels: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         drill: _objects_pb2.DrillReport | None = ...,
         drill_overdue: _builtins.bool = ...,
+        differences: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        only_differences: _builtins.bool = ...,
+        notable_differences: _builtins.int = ...,
         seats: _abc.Iterable[Global___SeatView] | None = ...,
         held_by: _builtins.str = ...,
         forced: _builtins.bool = ...,
@@ -1921,7 +1955,7 @@ class GroupView(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "codes", b"codes", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "codes", b"codes", "differences", b"differences", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "in_maintenance", b"in_maintenance", "labels", b"labels", "maintenance", b"maintenance", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "notable_differences", b"notable_differences", "only_differences", b"only_differences", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2366,6 +2400,7 @@ class GroupForecast(_message.Message):
     GATES_FIELD_NUMBER: _builtins.int
     EXPECTED_FIELD_NUMBER: _builtins.int
     LONGEST_FIELD_NUMBER: _builtins.int
+    DIFFERENCES_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     node: _builtins.str
@@ -2376,6 +2411,8 @@ class GroupForecast(_message.Message):
     """Why no node would serve, or why the group would wait or stay."""
     alone: _builtins.str
     """Why the group would then not survive the loss of the target. Empty if it would."""
+    differences: _builtins.str
+    """How the target differs from the Active, if that would break the service."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -2406,15 +2443,355 @@ class GroupForecast(_message.Message):
         gates: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         expected: _duration_pb2.Duration | None = ...,
         longest: _duration_pb2.Duration | None = ...,
+        differences: _builtins.str = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["expected", b"expected", "longest", b"longest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "codes", b"codes", "expected", b"expected", "gates", b"gates", "longest", b"longest", "name", b"name", "node", b"node", "obstacles", b"obstacles", "reason", b"reason", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "codes", b"codes", "differences", b"differences", "expected", b"expected", "gates", b"gates", "longest", b"longest", "name", b"name", "node", b"node", "obstacles", b"obstacles", "reason", b"reason", "target", b"target"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GroupForecast: _TypeAlias = GroupForecast  # noqa: Y015
+
+@_typing.final
+class GetDifferencesRequest(_message.Message):
+    """---------------------------------------------------------------- Differences
+
+    Names the group whose nodes to compare.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetDifferencesRequest: _TypeAlias = GetDifferencesRequest  # noqa: Y015
+
+@_typing.final
+class DifferencesResponse(_message.Message):
+    """Lists how the other nodes of a group differ from its Active."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    ACTIVE_FIELD_NUMBER: _builtins.int
+    DIFFERENCES_FIELD_NUMBER: _builtins.int
+    OMITTED_FIELD_NUMBER: _builtins.int
+    COMPARED_FIELD_NUMBER: _builtins.int
+    UNREPORTED_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    active: _builtins.str
+    """The node with which the others are compared. For a stopped group, its last Active."""
+    omitted: _builtins.int
+    """The number of further differences that exceed the size limit."""
+    compared: _builtins.int
+    """The number of dependencies that the Active examined."""
+    @_builtins.property
+    def differences(self) -> _containers.RepeatedCompositeFieldContainer[Global___DifferenceView]:
+        """The breaking differences come first."""
+
+    @_builtins.property
+    def unreported(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes without a recent report. Their last known differences are listed."""
+
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        active: _builtins.str = ...,
+        differences: _abc.Iterable[Global___DifferenceView] | None = ...,
+        omitted: _builtins.int = ...,
+        compared: _builtins.int = ...,
+        unreported: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "compared", b"compared", "differences", b"differences", "group", b"group", "omitted", b"omitted", "unreported", b"unreported"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DifferencesResponse: _TypeAlias = DifferencesResponse  # noqa: Y015
+
+@_typing.final
+class DifferenceView(_message.Message):
+    """Describes how one node differs from the Active in one dependency."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    SEVERITY_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    ACCEPTED_FIELD_NUMBER: _builtins.int
+    ACCEPTANCE_FIELD_NUMBER: _builtins.int
+    FINGERPRINT_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    """For example "package:mariadb-server" or "file:/etc/mysql/my.cnf"."""
+    node: _builtins.str
+    severity: _builtins.str
+    """Breaking | Notable"""
+    message: _builtins.str
+    accepted: _builtins.bool
+    fingerprint: _builtins.str
+    """Changes whenever the dependency changes on any node."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def acceptance(self) -> _objects_pb2.DifferenceAcceptance:
+        """Set if `accepted` is true."""
+
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        node: _builtins.str = ...,
+        severity: _builtins.str = ...,
+        message: _builtins.str = ...,
+        accepted: _builtins.bool = ...,
+        acceptance: _objects_pb2.DifferenceAcceptance | None = ...,
+        fingerprint: _builtins.str = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acceptance", b"acceptance"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acceptance", b"acceptance", "accepted", b"accepted", "codes", b"codes", "fingerprint", b"fingerprint", "key", b"key", "message", b"message", "node", b"node", "severity", b"severity"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DifferenceView: _TypeAlias = DifferenceView  # noqa: Y015
+
+@_typing.final
+class AcceptDifferencesRequest(_message.Message):
+    """Selects the differences to accept."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class KeysEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    KEYS_FIELD_NUMBER: _builtins.int
+    REASON_FIELD_NUMBER: _builtins.int
+    REVOKE_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    reason: _builtins.str
+    revoke: _builtins.bool
+    """Revoke the acceptance of the keys instead."""
+    @_builtins.property
+    def keys(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The fingerprint of each key as the caller saw it. The request is refused if one has changed. Empty skips the check."""
+
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        keys: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        reason: _builtins.str = ...,
+        revoke: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "keys", b"keys", "reason", b"reason", "revoke", b"revoke"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AcceptDifferencesRequest: _TypeAlias = AcceptDifferencesRequest  # noqa: Y015
+
+@_typing.final
+class ExchangeFactsRequest(_message.Message):
+    """Carries the facts of one node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    GROUPS_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupFacts]: ...
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        groups: _abc.Iterable[Global___GroupFacts] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "node", b"node"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExchangeFactsRequest: _TypeAlias = ExchangeFactsRequest  # noqa: Y015
+
+@_typing.final
+class GroupFacts(_message.Message):
+    """Carries the facts of one node for one group."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class FactsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> _objects_pb2.Fact: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _objects_pb2.Fact | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class DiscoveredEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.bool
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    UNCHANGED_FIELD_NUMBER: _builtins.int
+    FACTS_FIELD_NUMBER: _builtins.int
+    DISCOVERED_FIELD_NUMBER: _builtins.int
+    KEYS_VERSION_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    version: _builtins.str
+    """Identifies the facts."""
+    unchanged: _builtins.bool
+    """`facts` and `discovered` are omitted because the leader should have this version."""
+    keys_version: _builtins.str
+    """The version of the keys that the node last received."""
+    @_builtins.property
+    def facts(self) -> _containers.MessageMap[_builtins.str, _objects_pb2.Fact]: ...
+    @_builtins.property
+    def discovered(self) -> _containers.ScalarMap[_builtins.str, _builtins.bool]:
+        """The keys that this node found itself, and whether the service needs each."""
+
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        version: _builtins.str = ...,
+        unchanged: _builtins.bool = ...,
+        facts: _abc.Mapping[_builtins.str, _objects_pb2.Fact] | None = ...,
+        discovered: _abc.Mapping[_builtins.str, _builtins.bool] | None = ...,
+        keys_version: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["discovered", b"discovered", "facts", b"facts", "group", b"group", "keys_version", b"keys_version", "unchanged", b"unchanged", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupFacts: _TypeAlias = GroupFacts  # noqa: Y015
+
+@_typing.final
+class ExchangeFactsResponse(_message.Message):
+    """Lists the groups for which the agent has something to do."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUPS_FIELD_NUMBER: _builtins.int
+    DIGEST_KEY_FIELD_NUMBER: _builtins.int
+    digest_key: _builtins.bytes
+    """The secret key of all digests in facts. It is the same on every node."""
+    @_builtins.property
+    def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupKeys]: ...
+    def __init__(
+        self,
+        *,
+        groups: _abc.Iterable[Global___GroupKeys] | None = ...,
+        digest_key: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["digest_key", b"digest_key", "groups", b"groups"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExchangeFactsResponse: _TypeAlias = ExchangeFactsResponse  # noqa: Y015
+
+@_typing.final
+class GroupKeys(_message.Message):
+    """Lists the dependencies of one group that every node must examine."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    RESEND_FIELD_NUMBER: _builtins.int
+    KEYS_FIELD_NUMBER: _builtins.int
+    KEYS_VERSION_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    resend: _builtins.bool
+    """The leader lacks the node's facts. The other fields are not set."""
+    keys_version: _builtins.str
+    @_builtins.property
+    def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        resend: _builtins.bool = ...,
+        keys: _abc.Iterable[_builtins.str] | None = ...,
+        keys_version: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "keys", b"keys", "keys_version", b"keys_version", "resend", b"resend"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupKeys: _TypeAlias = GroupKeys  # noqa: Y015
 
 @_typing.final
 class InventoryRequest(_message.Message):

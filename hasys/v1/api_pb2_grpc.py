@@ -814,6 +814,170 @@ class WhatIf:
             _registered_method=True)
 
 
+class DifferencesStub:
+    """Compares the nodes of a group in everything that the group depends on.
+    """
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.Get = channel.unary_unary(
+                '/hasys.v1.Differences/Get',
+                request_serializer=hasys_dot_v1_dot_api__pb2.GetDifferencesRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.DifferencesResponse.FromString,
+                _registered_method=True)
+        self.Accept = channel.unary_unary(
+                '/hasys.v1.Differences/Accept',
+                request_serializer=hasys_dot_v1_dot_api__pb2.AcceptDifferencesRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.DifferencesResponse.FromString,
+                _registered_method=True)
+        self.Exchange = channel.unary_unary(
+                '/hasys.v1.Differences/Exchange',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ExchangeFactsRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ExchangeFactsResponse.FromString,
+                _registered_method=True)
+
+
+class DifferencesServicer:
+    """Compares the nodes of a group in everything that the group depends on.
+    """
+
+    def Get(self, request, context):
+        """Returns the differences between the Active and the other nodes of a group.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Accept(self, request, context):
+        """Accepts differences as intended, or revokes their acceptance.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Exchange(self, request, context):
+        """Reports the facts of one node, and returns the dependencies that the other nodes have found. Agents call this.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_DifferencesServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'Get': grpc.unary_unary_rpc_method_handler(
+                    servicer.Get,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.GetDifferencesRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.DifferencesResponse.SerializeToString,
+            ),
+            'Accept': grpc.unary_unary_rpc_method_handler(
+                    servicer.Accept,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.AcceptDifferencesRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.DifferencesResponse.SerializeToString,
+            ),
+            'Exchange': grpc.unary_unary_rpc_method_handler(
+                    servicer.Exchange,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ExchangeFactsRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ExchangeFactsResponse.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'hasys.v1.Differences', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+    server.add_registered_method_handlers('hasys.v1.Differences', rpc_method_handlers)
+
+
+ # This class is part of an EXPERIMENTAL API.
+class Differences:
+    """Compares the nodes of a group in everything that the group depends on.
+    """
+
+    @staticmethod
+    def Get(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Differences/Get',
+            hasys_dot_v1_dot_api__pb2.GetDifferencesRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.DifferencesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Accept(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Differences/Accept',
+            hasys_dot_v1_dot_api__pb2.AcceptDifferencesRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.DifferencesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Exchange(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Differences/Exchange',
+            hasys_dot_v1_dot_api__pb2.ExchangeFactsRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ExchangeFactsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+
 class NodesStub:
     """Inspects one machine, with or without a leader. The store on that machine responds; other stores forward the call to
     it.

@@ -283,6 +283,61 @@ class WhatIfServicer(metaclass=_abc_1.ABCMeta):
 
 def add_WhatIfServicer_to_server(servicer: WhatIfServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
+class DifferencesStub:
+    """Compares the nodes of a group in everything that the group depends on."""
+
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> DifferencesAsyncStub: ...
+    Get: _grpc.UnaryUnaryMultiCallable[_api_pb2.GetDifferencesRequest, _api_pb2.DifferencesResponse]
+    """Returns the differences between the Active and the other nodes of a group."""
+    Accept: _grpc.UnaryUnaryMultiCallable[_api_pb2.AcceptDifferencesRequest, _api_pb2.DifferencesResponse]
+    """Accepts differences as intended, or revokes their acceptance."""
+    Exchange: _grpc.UnaryUnaryMultiCallable[_api_pb2.ExchangeFactsRequest, _api_pb2.ExchangeFactsResponse]
+    """Reports the facts of one node, and returns the dependencies that the other nodes have found. Agents call this."""
+
+@_typing.type_check_only
+class DifferencesAsyncStub(DifferencesStub):
+    """Compares the nodes of a group in everything that the group depends on."""
+
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    Get: _aio.UnaryUnaryMultiCallable[_api_pb2.GetDifferencesRequest, _api_pb2.DifferencesResponse]  # type: ignore[assignment]
+    """Returns the differences between the Active and the other nodes of a group."""
+    Accept: _aio.UnaryUnaryMultiCallable[_api_pb2.AcceptDifferencesRequest, _api_pb2.DifferencesResponse]  # type: ignore[assignment]
+    """Accepts differences as intended, or revokes their acceptance."""
+    Exchange: _aio.UnaryUnaryMultiCallable[_api_pb2.ExchangeFactsRequest, _api_pb2.ExchangeFactsResponse]  # type: ignore[assignment]
+    """Reports the facts of one node, and returns the dependencies that the other nodes have found. Agents call this."""
+
+class DifferencesServicer(metaclass=_abc_1.ABCMeta):
+    """Compares the nodes of a group in everything that the group depends on."""
+
+    @_abc_1.abstractmethod
+    def Get(
+        self,
+        request: _api_pb2.GetDifferencesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.DifferencesResponse, _abc.Awaitable[_api_pb2.DifferencesResponse]]:
+        """Returns the differences between the Active and the other nodes of a group."""
+
+    @_abc_1.abstractmethod
+    def Accept(
+        self,
+        request: _api_pb2.AcceptDifferencesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.DifferencesResponse, _abc.Awaitable[_api_pb2.DifferencesResponse]]:
+        """Accepts differences as intended, or revokes their acceptance."""
+
+    @_abc_1.abstractmethod
+    def Exchange(
+        self,
+        request: _api_pb2.ExchangeFactsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ExchangeFactsResponse, _abc.Awaitable[_api_pb2.ExchangeFactsResponse]]:
+        """Reports the facts of one node, and returns the dependencies that the other nodes have found. Agents call this."""
+
+def add_DifferencesServicer_to_server(servicer: DifferencesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
+
 class NodesStub:
     """Inspects one machine, with or without a leader. The store on that machine responds; other stores forward the call to
     it.

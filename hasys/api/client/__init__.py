@@ -252,6 +252,25 @@ class Client(ServerPool):
             best=lambda response: bool(response.cluster.quorum),
         )  # fmt: skip
 
+    # ------------------------------------------------------------ Differences
+    async def differences(self, group: str, *, timeout: float = TIMEOUT) -> api_pb2.DifferencesResponse:
+        """Return how the other nodes of a group differ from its Active."""
+        request = api_pb2.GetDifferencesRequest(group=group)
+        return await self.call("/hasys.v1.Differences/Get", request, api_pb2.DifferencesResponse, timeout)
+
+    async def accept_differences(
+        self, request: api_pb2.AcceptDifferencesRequest, *, timeout: float = TIMEOUT
+    ) -> api_pb2.DifferencesResponse:
+        """Accept differences or revoke their acceptance. Raise ``NotFound`` for a key that does not differ."""
+        path = "/hasys.v1.Differences/Accept"
+        return await self.call(path, request, api_pb2.DifferencesResponse, timeout, changes=True)
+
+    async def exchange_facts(
+        self, request: api_pb2.ExchangeFactsRequest, *, timeout: float = TIMEOUT
+    ) -> api_pb2.ExchangeFactsResponse:
+        """Send a node's facts for the comparison, and return what else the node must examine. Repeating is safe."""
+        return await self.call("/hasys.v1.Differences/Exchange", request, api_pb2.ExchangeFactsResponse, timeout)
+
     # ------------------------------------------------------------ Nodes
     async def inventory(
         self, node: str, paths: Sequence[str] = (), *, timeout: float = INVENTORY_TIMEOUT

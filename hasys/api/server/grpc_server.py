@@ -32,6 +32,7 @@ from hasys.api.schema.errors import to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
+from hasys.api.server.differences_service import DifferencesService
 from hasys.api.server.forwarding import Forwarder, no_leader_message
 from hasys.api.server.health_service import HealthService
 from hasys.api.server.linearizable_reads import (
@@ -59,7 +60,10 @@ from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
-SERVICES = tuple(f"hasys.v1.{name}" for name in ("Resources", "Operations", "Status", "WhatIf", "Nodes", "Maintenance"))
+SERVICES = tuple(
+    f"hasys.v1.{name}"
+    for name in ("Resources", "Operations", "Status", "WhatIf", "Differences", "Nodes", "Maintenance")
+)
 STATUS_GET, STATUS_WATCH = "/hasys.v1.Status/Get", "/hasys.v1.Status/Watch"
 """The RPCs that any member serves from local state when there is no leader."""
 BATCHED_METHODS = tuple(f"/hasys.v1.Resources/{name}" for name in ("Apply", "Delete", "Report"))
@@ -105,7 +109,12 @@ class ApiServer:
         resources = ResourcesService(
             machine, hub, self._node_watches, writer, streams, metrics, config.policy, in_etcd=config.etcd is not None
         )
-        services = {"Resources": resources, "Operations": OperationsService(machine, writer), "Status": self._status}
+        services = {
+            "Resources": resources,
+            "Operations": OperationsService(machine, writer),
+            "Status": self._status,
+            "Differences": DifferencesService(machine, writer, config.lease_secret),
+        }
         served = [method for name, service in services.items() for method in service_methods(service, name)]
         self._authorizer = Authorizer(machine, writer, self.is_leader)
         node_methods = map(

@@ -125,6 +125,11 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Status/Get", ""): _READ,
     ("Status/Watch", ""): _READ,
     ("WhatIf/Ask", ""): _READ,
+    ("Differences/Get", ""): _READ,
+    ("Differences/Accept", ""): _operation_rule(
+        msg("permission.accept_differences", "accept differences"), node=NodeAccess.NO
+    ),
+    ("Differences/Exchange", ""): _admin_rule(msg("permission.report", "report status"), NodeAccess.ITSELF),
     ("Nodes/Inventory", ""): PermissionRule(
         Role.EDITOR, Scope.ONE, NodeAccess.NO, msg("permission.inventory", "read node inventories")
     ),

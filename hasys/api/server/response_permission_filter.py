@@ -254,6 +254,7 @@ _FILTERS: Mapping[type[Message], Callable[[ResponseFilter, Any], Message]] = {
     api.WhatIfResponse: _filter_what_if,
     api.ApplyResponse: _filter_apply,
     api.DeleteResponse: _unfiltered,
+    api.DifferencesResponse: _unfiltered,
     api.ListMembersResponse: _unfiltered,
     api.InventoryResponse: _filter_inventory,
     api.TryMonitorResponse: _filter_try_monitor,

@@ -146,6 +146,7 @@ class WhatIfService:
             set_prose(entry, reason=outcome.reason, alone=outcome.redundancy_problem, obstacles=obstacles, gates=gates)
             if outcome.node in ("", outcome.current_node):
                 continue
+            set_prose(entry, differences=group.differences.get(outcome.node, ""))
             if (name, outcome.is_graceful) in durations:
                 entry.expected.CopyFrom(duration(durations[name, outcome.is_graceful]))
             if (longest := self._max_move_duration(group, outcome, view)) < math.inf:

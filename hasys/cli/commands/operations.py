@@ -16,6 +16,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, format_elapsed, nanoseconds
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import CommandFunction, context_option
+from hasys.cli.difference_warnings import confirm_planned_move, differences_yes_option
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
@@ -81,17 +82,20 @@ def _is_dry_run() -> bool:
     metavar="TIME",
     help="Schedule the switchover for this time, such as 02:00, 30m (from now) or '2026-12-24 02:00'.",
 )
+@differences_yes_option
 @_operation_options
-def switchover(group: str, target: str, node: str, at: datetime | None, reason: str, timeout: float) -> None:
+def switchover(group: str, target: str, node: str, at: datetime | None, yes: bool, reason: str, timeout: float) -> None:
     """Move GROUP gracefully to another node.
 
-    The group stops on its current node and then starts on the other. The command waits for the result.
+    The group stops on its current node and then starts on the other. The command waits for the result. If the
+    other node differs in a way that would break the service (see 'hasys diff'), the command asks first on a terminal.
 
     With --at, the switchover starts automatically at that time, at most ten minutes late. Until then, you can withdraw
     it with 'hasys cancel'.
     """
     node = name_from_argument_or_option(target, node)
     spec = pb.OperationSpec(type=_OperationType.Switchover, group=group, node=node, reason=reason)
+    _confirm_differences(spec, yes=yes)
     if at is None or _is_dry_run():
         _execute(spec, timeout)
         return
@@ -331,12 +335,30 @@ restart = _make_single_argument_command(
     default_timeout="1h",
 )
 resume = _make_single_argument_command(_OperationType.Resume, GROUP, "Re-enable automatic failover for GROUP.")
-drain = _make_single_argument_command(
-    _OperationType.Drain, NODE, "Move all groups off NODE, and place none there until 'hasys undrain'."
-)
 undrain = _make_single_argument_command(
     _OperationType.Undrain, NODE, "Allow NODE to run groups again. Groups move back only with failback."
 )
+
+
+@click.command()
+@click.argument("node", type=NODE)
+@differences_yes_option
+@_operation_options
+def drain(node: str, yes: bool, reason: str, timeout: float) -> None:
+    """Move all groups off NODE, and place none there until 'hasys undrain'.
+
+    If a group would move to a node that differs in a way that would break the service (see 'hasys diff'), the command
+    asks first on a terminal.
+    """
+    spec = pb.OperationSpec(type=_OperationType.Drain, node=node, reason=reason)
+    _confirm_differences(spec, yes=yes)
+    _execute(spec, timeout)
+
+
+def _confirm_differences(spec: pb.OperationSpec, *, yes: bool) -> None:
+    if not _is_dry_run():
+        with reword_operation_errors(spec):
+            confirm_planned_move(spec, ask=_confirm if not yes and _is_interactive() else None)
 
 
 def _complete_step_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:

@@ -6,10 +6,12 @@ from collections.abc import Iterator
 
 import click
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import DurationParam, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.difference_warnings import format_warning
 from hasys.cli.output_translation import echo, translate
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.timing import format_seconds
 from hasys.workflows.site_switchover import (
     FIRST_SITE_LABEL,
@@ -95,6 +97,9 @@ def _describe_plan(plan: SiteSwitchoverPlan, site: str) -> Iterator[str]:
                     names=names,
                 )
             )
+            for node, summary in get_prose(group, "differences").items():
+                if node in destinations:
+                    yield concat("    ", format_warning(group.name, node, summary))
             candidates = site_nodes & set(group.nodes)
             if group.name in plan.destinations and len(candidates) > 1 and site not in destinations:
                 yield msg(

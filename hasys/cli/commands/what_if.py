@@ -123,6 +123,8 @@ def _failure_rows(node: str, response: api.WhatIfResponse) -> Iterator[list[str 
 def _forecast_row(group: api.GroupForecast) -> list[str | Text]:
     obstacles = [concat(node, ": ", obstacle) for node, obstacle in get_prose(group, "obstacles").items()]
     reasons = [get_prose(group, "reason")] if group.reason else obstacles
+    if group.differences:
+        reasons.append(get_prose(group, "differences"))
     if group.alone:
         reasons.append(
             msg("cli_what_if.not_redundant", "not redundant afterwards: {cause}", cause=get_prose(group, "alone"))
@@ -143,6 +145,7 @@ def _forecast_json(group: api.GroupForecast) -> dict[str, Any]:
         **pick_fields(group, "name", "node", "target", "reason", "alone"),
         "obstacles": dict(sorted(group.obstacles.items())),
         "gates": dict(sorted(group.gates.items())),
+        **({"differences": group.differences} if group.differences else {}),
         "expected": format_duration(group.expected) if group.HasField("expected") else "",
         "longest": format_duration(group.longest) if group.HasField("longest") else "",
     }

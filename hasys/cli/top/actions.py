@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from google.protobuf.duration_pb2 import Duration
 
+from hasys.api.schema.prose_fields import get_prose
+from hasys.cli.difference_warnings import format_warning
 from hasys.cli.output_translation import translate
 from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import join_texts, msg
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import operation_name
 
@@ -63,10 +66,19 @@ def _switchover_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | N
         msg("top.choice_best_node", "the best other node"), pb.OperationSpec(type=_Type.Switchover, group=name)
     )
     named = [OperationChoice(node, pb.OperationSpec(type=_Type.Switchover, group=name, node=node)) for node in others]
-    return ActionPrompt(
-        msg("top.ask_switchover", "Move {group} gracefully off {node}. To which node?", group=name, node=view.active),
-        (best, *named),
+    question = msg(
+        "top.ask_switchover", "Move {group} gracefully off {node}. To which node?", group=name, node=view.active
     )
+    return ActionPrompt(_with_difference_warnings(question, [view]), (best, *named))
+
+
+def _with_difference_warnings(question: str, groups: Iterable[api.GroupView]) -> str:
+    warnings = (
+        format_warning(group.name, node, summary)
+        for group in groups
+        for node, summary in get_prose(group, "differences").items()
+    )
+    return join_texts("\n", (*warnings, question))
 
 
 def _forced_failover_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
@@ -137,8 +149,9 @@ def _drain_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
     spec = pb.OperationSpec(type=_Type.Drain, node=name)
     active_groups = [g.name for g in snapshot.status.groups if g.active == name]
     note = msg("top.drain_moves_groups", " {names} will move.", names=", ".join(active_groups)) if active_groups else ""
+    question = msg("top.ask_drain", "Move all groups off {node} and keep them off?{note}", node=name, note=note)
     return ActionPrompt(
-        msg("top.ask_drain", "Move all groups off {node} and keep them off?{note}", node=name, note=note),
+        _with_difference_warnings(question, (group for group in snapshot.status.groups if group.active == name)),
         (OperationChoice(operation_name("Drain"), spec),),
     )
 

@@ -36,6 +36,7 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
     "ResourceStarted": ("ResourceFailed",),
     "MonitorRecovered": ("MonitorFailed",),
     "RedundancyBack": ("RedundancyLost",),
+    "StandbyMatches": ("StandbyDiffers",),
     "DrillPassed": ("DrillFailed",),
     "OathEnded": ("OathSworn",),
     "OathAdopted": ("OathSworn",),

@@ -268,6 +268,20 @@ ALL_METRICS = (
         _make_group_reader(lambda g: g.redundant),
     ),
     Metric(
+        "hasys_group_differing_nodes",
+        G,
+        ("group",),
+        "The number of nodes whose differences from the Active would break the service and are not accepted.",
+        _make_group_reader(lambda g: len(g.differences)),
+    ),
+    Metric(
+        "hasys_group_notable_differences",
+        G,
+        ("group",),
+        "The number of differences between the nodes that are neither breaking nor accepted.",
+        _make_group_reader(lambda g: g.notable_differences),
+    ),
+    Metric(
         "hasys_group_paused",
         G,
         ("group",),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds import application, database
+from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model.coded_messages import msg
 from hasys.resources.application.driver import create_application_driver, create_database_driver
 from hasys.resources.application.preflight import explain_cannot_start
@@ -25,6 +26,24 @@ async def _preflight_database(resource: pb.Database, context: PreflightContext) 
     return await explain_cannot_start(script, context)
 
 
+def _application_requirements(resource: pb.Application) -> Requirements:
+    spec = resource.spec
+    return Requirements(
+        services=(Invocation.of(spec.run if spec.HasField("run") else spec.start),),
+        helpers=(Invocation.of(spec.stop), Invocation.of(spec.status)),
+        cgroups=tuple(spec.runs_in),
+    )
+
+
+def _database_requirements(resource: pb.Database) -> Requirements:
+    spec = resource.spec
+    start, stop, status = (
+        Invocation(tuple(command), spec.user, spec.working_directory, tuple(sorted(spec.env.items())))
+        for command in (spec.start, spec.stop, spec.status)
+    )
+    return Requirements(services=(start,), helpers=(stop, status), cgroups=tuple(spec.runs_in))
+
+
 def _explain_not_drillable(resource: pb.Application | pb.Database) -> str:
     if not resource.spec.runs_in:
         return ""
@@ -43,6 +62,7 @@ APPLICATION = Implementation(
         context, resource.spec, factory.build_service_paths(context, resource.spec.runs_in)
     ),
     preflight=_preflight_application,
+    requirements=_application_requirements,
     may_provide=True,
     create_drill_driver=lambda resource, context, sandbox: create_application_driver(
         context, resource.spec, sandbox.paths
@@ -56,6 +76,7 @@ DATABASE = Implementation(
         context, resource.spec, factory.build_service_paths(context, resource.spec.runs_in)
     ),
     preflight=_preflight_database,
+    requirements=_database_requirements,
     may_provide=True,
     create_drill_driver=lambda resource, context, sandbox: create_database_driver(
         context, resource.spec, sandbox.paths

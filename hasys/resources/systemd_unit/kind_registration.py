@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds import systemd_unit
+from hasys.comparison.requirements import Requirements
 from hasys.resources.application.cgroup import find_mount
 from hasys.resources.driver import TemporaryError
 from hasys.resources.kind_registration import (
@@ -26,6 +27,7 @@ SYSTEMD_UNIT = Implementation(
         context, resource.spec, factory.build_service_paths(context), factory.base.path.parent, factory.systemctl
     ),
     preflight=_preflight_unit,
+    requirements=lambda resource: Requirements(units=(resource.spec.unit,)),
     may_provide=True,
     create_drill_driver=lambda resource, context, sandbox: create_systemd_unit_driver(
         context, resource.spec, sandbox.paths, find_mount(), sandbox.systemctl

@@ -9,7 +9,7 @@ from dataclasses import replace
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema import protobuf_time_conversion
+from hasys.api.schema import differences, protobuf_time_conversion
 from hasys.api.schema.displayed_status import displayed_state_and_node, effective_role
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
 from hasys.api.schema.monitor_validation import monitor_type
@@ -28,7 +28,7 @@ from hasys.model.placement_records import NodeState, Phase
 from hasys.placement import network_fault_failover
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
-from hasys.placement.group_redundancy_check import explain_not_redundant
+from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant
 from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
 from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
@@ -315,8 +315,14 @@ class StatusBuilder:
             if inputs.store_full
             else explain_not_redundant(info, view)
         )
-        set_prose(result, reason=reason, hindered=hindered, alone=alone)
+        set_prose(result, reason=reason, hindered=hindered, alone=alone, differences=info.differences)
         result.redundant = not alone
+        result.only_differences = bool(alone and info.differences) and not (
+            inputs.store_full or explain_no_takeover(info, view)
+        )
+        result.notable_differences = sum(
+            not item.is_breaking and item.acceptance is None for item in differences.evaluate(group)
+        )
         bound = self._compute_failover_bound(info, view, overrun)
         if not view.uses_tokens and bound < math.inf:  # otherwise failover waits for an operator, without a bound
             result.failover_bound.CopyFrom(_rounded_duration(bound))

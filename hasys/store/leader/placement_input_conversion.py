@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
+from hasys.api.schema import differences
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
@@ -105,6 +106,8 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         replicas={
             ref.name: _database_replicas(obj.postgresql) for ref, obj in members.items() if ref.kind == "PostgreSQL"
         },
+        differences=(summaries := differences.summarize(differences.evaluate(group))),
+        compared_with=differences.reference_node(group) if summaries else "",
         **_directory_fields(members, {node.name for node in spec.nodes}),
     )
 

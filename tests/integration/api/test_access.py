@@ -75,6 +75,8 @@ def request_for(call: str, subject: str) -> Any:
         obj = pb.Object()
         getattr(obj, kind.field).metadata.CopyFrom(pb.Metadata(name=key.name, group=key.group))
         return api.ApplyRequest(objects=[obj])
+    if call == "Differences/Accept":
+        request.group = "web"
     if call.startswith("Nodes/"):
         request.node = "n1"
     if call == "Nodes/TryMonitor":

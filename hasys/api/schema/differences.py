@@ -1,0 +1,120 @@
+"""Evaluate the stored differences of a group from the point of view of its current Active."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+
+from hasys.model.coded_messages import msg
+from hasys.model.difference_rules import NodeFact, assess
+from hasys.v1 import objects_pb2 as pb
+
+BREAKING, NOTABLE = "Breaking", "Notable"
+MAX_SUMMARY_CHARS = 240
+_KIND_ORDER = ("package", "unit", "user", "group", "uid", "gid", "mount", "program", "library")
+"""The kinds that are listed first, because one of their differences often causes many others."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeDifference:
+    """The way in which one node differs from the Active in one dependency."""
+
+    key: str
+    node: str
+    message: str
+    is_breaking: bool
+    acceptance: pb.DifferenceAcceptance | None
+
+    @property
+    def needs_attention(self) -> bool:
+        """Whether the difference is breaking and has not been accepted."""
+        return self.is_breaking and self.acceptance is None
+
+
+def reference_node(group: pb.Group) -> str:
+    """Return the node with which the others are compared: the Active, the last Active or the preferred node."""
+    names = [node.name for node in sorted(group.spec.nodes, key=lambda node: (-node.priority, node.name))]
+    assignment = group.status.assignment
+    return next(
+        (name for name in (assignment.node, assignment.previous_node, assignment.last_node, *names) if name in names),
+        "",
+    )
+
+
+def evaluate(group: pb.Group) -> list[NodeDifference]:
+    """Return the group's differences, beginning with those that need attention.
+
+    No difference is breaking in a farm, whose nodes all serve and are checked by their own monitors.
+    """
+    comparison = group.status.comparison
+    if not comparison.differences:
+        return []
+    active, members = reference_node(group), {node.name for node in group.spec.nodes}
+    acceptances = {acceptance.key: acceptance for acceptance in comparison.acceptances}
+    result = []
+    for difference in comparison.differences:
+        if active not in difference.nodes:
+            continue
+        facts = {
+            node: NodeFact(node, dict(fact.attributes), dict(fact.settings)) for node, fact in difference.nodes.items()
+        }
+        for node in members & facts.keys() - {active}:
+            if assessment := assess(difference.key, facts[active], facts[node]):
+                acceptance = acceptances.get(difference.key)
+                if acceptance is not None and not _covers(acceptance, difference, (active, node)):
+                    acceptance = None
+                is_breaking = assessment.is_breaking and difference.required and group.spec.mode != pb.GroupSpec.Farm
+                result.append(NodeDifference(difference.key, node, assessment.message, is_breaking, acceptance))
+    return sorted(
+        result,
+        key=lambda item: (item.acceptance is not None, not item.is_breaking, key_order(item.key), item.node),
+    )
+
+
+def key_order(key: str) -> tuple[int, str]:
+    """Return the position of a dependency in lists."""
+    kind = key.partition(":")[0]
+    return _KIND_ORDER.index(kind) if kind in _KIND_ORDER else len(_KIND_ORDER), key
+
+
+def _covers(acceptance: pb.DifferenceAcceptance, difference: pb.Difference, nodes: Iterable[str]) -> bool:
+    return all(acceptance.fingerprints.get(node) == fact_fingerprint(difference.nodes[node]) for node in nodes)
+
+
+def fact_fingerprint(fact: pb.Fact) -> str:
+    """Return a short identifier of a fact. The settings are left out, because the content's digest covers them."""
+    return _fingerprint(sorted(item for item in fact.attributes.items() if item[0] != "portable"))
+
+
+def difference_fingerprint(difference: pb.Difference) -> str:
+    """Return a short identifier of the facts of all nodes."""
+    return _fingerprint([(node, fact_fingerprint(fact)) for node, fact in sorted(difference.nodes.items())])
+
+
+def _fingerprint(value: object) -> str:
+    return sha256(json.dumps(value).encode()).hexdigest()[:16]
+
+
+def summarize(differences: Sequence[NodeDifference]) -> dict[str, str]:
+    """Return one line for each node that has differences that need attention."""
+    by_node: dict[str, list[NodeDifference]] = {}
+    for difference in differences:
+        if difference.needs_attention:
+            by_node.setdefault(difference.node, []).append(difference)
+    return {node: _summarize_node(items) for node, items in sorted(by_node.items())}
+
+
+def _summarize_node(differences: Sequence[NodeDifference]) -> str:
+    first = differences[0]
+    summary = msg(
+        "difference.summary",
+        "{node} differs in {key} ({detail})",
+        node=first.node,
+        key=first.key,
+        detail=first.message[:MAX_SUMMARY_CHARS],
+    )
+    if len(differences) == 1:
+        return summary
+    return msg("difference.summary_more", "{summary} and in {count} more", summary=summary, count=len(differences) - 1)

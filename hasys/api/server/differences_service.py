@@ -1,0 +1,236 @@
+"""The Differences service, which compares the facts that the nodes of a group report.
+
+The complete facts stay in the leader's memory, and a new leader requests them again. Nodes that do not differ cause no
+write to the store.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property
+from hashlib import sha256
+from pathlib import Path
+
+from hasys.api.schema import differences
+from hasys.api.schema.errors import TooLarge
+from hasys.api.schema.prose_fields import set_prose
+from hasys.api.schema.protobuf_time_conversion import now
+from hasys.api.server import difference_updates
+from hasys.api.server.call_context import CallContext, CommandWriter
+from hasys.lease.wire import parse_secret
+from hasys.model import cluster_level
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import Conflict, NotFound, Refused
+from hasys.model.log_format import escape_to_one_line
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
+
+REPORT_LIFETIME_SECONDS = 45.0
+"""The time for which a node's facts count as current. Its agent confirms them every ten seconds."""
+MAX_REPORT_BYTES = 2 * 1024 * 1024
+"""The maximum size of the facts of one group on one node."""
+MAX_ATTEMPTS = 5
+MAX_REASON_CHARS = 256
+MAX_EVENT_KEYS = 5
+
+
+@dataclass(slots=True)
+class _GroupReports:
+    """The facts that the nodes of one group have reported to this leader."""
+
+    uid: str
+    facts: dict[str, api.GroupFacts] = field(default_factory=dict)
+    received_at: dict[str, float] = field(default_factory=dict)
+    compared: object = None
+    """Identifies the inputs of the last comparison, which is repeated only if they change."""
+    keys: list[str] = field(default_factory=list)
+    keys_version: str = ""
+
+
+class DifferencesService:
+    """The handlers of the Differences service. They run only on the leader."""
+
+    def __init__(
+        self,
+        machine: ClusterStateMachine,
+        writer: CommandWriter,
+        secret: Path,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        """``secret`` is the file with the lease secret, which all stores share."""
+        self._secret = secret
+        self._machine = machine
+        self._writer = writer
+        self._clock = clock
+        self._reports: dict[str, _GroupReports] = {}
+
+    async def get(self, request: api.GetDifferencesRequest, call: CallContext) -> api.DifferencesResponse:
+        """Return how the other nodes of a group differ from its Active."""
+        group = self._require_group(request.group)
+        active, reports = differences.reference_node(group), self._current_reports(group).facts
+        response = api.DifferencesResponse(
+            group=request.group,
+            active=active,
+            omitted=group.status.comparison.omitted,
+            compared=len(reports[active].facts) if active in reports else 0,
+            unreported=sorted(node.name for node in group.spec.nodes if node.name not in reports),
+        )
+        stored = {difference.key: difference for difference in group.status.comparison.differences}
+        for item in differences.evaluate(group):
+            view = response.differences.add(
+                key=item.key,
+                node=item.node,
+                severity=differences.BREAKING if item.is_breaking else differences.NOTABLE,
+                accepted=item.acceptance is not None,
+                acceptance=item.acceptance,
+                fingerprint=differences.difference_fingerprint(stored[item.key]),
+            )
+            set_prose(view, message=item.message)
+        return response
+
+    async def accept(self, request: api.AcceptDifferencesRequest, call: CallContext) -> api.DifferencesResponse:
+        """Accept differences as they are now, or revoke their acceptance, and return the new list."""
+        call.caller.require_admin(msg("permission.accept_differences", "accept differences"))
+        for attempt in range(MAX_ATTEMPTS):
+            group = _copy(self._require_group(request.group))
+            events = self._change_acceptances(group, request, call.caller.actor)
+            try:
+                await self._store(group, events, call, attempt)
+                break
+            except Conflict:
+                if attempt == MAX_ATTEMPTS - 1:
+                    raise
+        return await self.get(api.GetDifferencesRequest(group=request.group), call)
+
+    def _change_acceptances(self, group: pb.Group, request: api.AcceptDifferencesRequest, actor: str) -> list[pb.Event]:
+        """Apply the request to ``group``, and return the event that records it. Raise ``Refused`` or ``NotFound``."""
+        stored = {difference.key: difference for difference in group.status.comparison.differences}
+        accepted = {acceptance.key for acceptance in group.status.comparison.acceptances}
+        for key, fingerprint in sorted(request.keys.items()):
+            if key not in stored and not (request.revoke and key in accepted):
+                raise NotFound(
+                    msg(
+                        "api.difference_not_found",
+                        "the nodes of {group} do not differ in {key!r}; 'hasys diff {group}' lists the keys",
+                        group=request.group,
+                        key=key[:200],
+                    )
+                )
+            if fingerprint and not request.revoke and fingerprint != differences.difference_fingerprint(stored[key]):
+                raise Refused(
+                    msg("api.difference_changed", "{key} has changed in the meantime; review it again", key=key)
+                )
+        keys = sorted(accepted & set(request.keys) if request.revoke else request.keys)
+        if not keys:
+            return []
+        reason = escape_to_one_line(request.reason)[:MAX_REASON_CHARS]
+        template = None if request.revoke else pb.DifferenceAcceptance(actor=actor, reason=reason, time=now())
+        if not difference_updates.set_acceptances(group, keys, template):
+            raise TooLarge(
+                msg(
+                    "api.too_many_acceptances",
+                    "{group} has too many accepted differences; make the nodes more alike, or give a shorter reason",
+                    group=request.group,
+                )
+            )
+        names = ", ".join([*keys[:MAX_EVENT_KEYS], *(["..."] if len(keys) > MAX_EVENT_KEYS else [])])
+        cause = concat(names, " (", reason, ")") if reason else names
+        event_reason = "AcceptanceRevoked" if request.revoke else "DifferenceAccepted"
+        return [difference_updates.comparison_event(event_reason, group, self._writer.name, cause, actor)]
+
+    async def exchange(self, request: api.ExchangeFactsRequest, call: CallContext) -> api.ExchangeFactsResponse:
+        """Compare a node's facts with those of the other nodes, and return the keys that it must examine."""
+        call.caller.require_node(request.node, msg("permission.report", "report status"))
+        self._require_level()
+        for name in [name for name in self._reports if self._machine.group(name) is None]:
+            del self._reports[name]
+        response = api.ExchangeFactsResponse(digest_key=self._digest_key)
+        for part, report in enumerate(request.groups):
+            group = self._machine.group(report.group)
+            if group is None or request.node not in (node.name for node in group.spec.nodes):
+                continue
+            reports = self._current_reports(group)
+            if not self._receive(reports, request.node, report):
+                response.groups.add(group=report.group, resend=True)
+                continue
+            await self._compare(group, reports, call, part)
+            if report.keys_version != reports.keys_version:
+                response.groups.add(group=report.group, keys=reports.keys, keys_version=reports.keys_version)
+        return response
+
+    @cached_property
+    def _digest_key(self) -> bytes:
+        """The key of the digests. The leader distributes it, because nodes without a store lack the lease secret."""
+        return hmac.digest(parse_secret(self._secret.read_bytes()), b"digests of the comparison of nodes", "sha256")
+
+    def _receive(self, reports: _GroupReports, node: str, report: api.GroupFacts) -> bool:
+        """Keep a node's facts, and return False if the node refers to facts that this leader does not have."""
+        if not report.unchanged:
+            if report.ByteSize() > MAX_REPORT_BYTES:
+                raise TooLarge(msg("api.facts_too_large", "the facts of {group} are too large", group=report.group))
+            reports.facts[node] = api.GroupFacts()  # A part of the request would keep all of it in memory.
+            reports.facts[node].CopyFrom(report)
+        elif node not in reports.facts or reports.facts[node].version != report.version:
+            return False
+        reports.received_at[node] = self._clock()
+        return True
+
+    async def _compare(self, stored: pb.Group, reports: _GroupReports, call: CallContext, part: int) -> None:
+        """Store the differences of a group if they have changed."""
+        inputs = stored.metadata.resource_version, {node: facts.version for node, facts in reports.facts.items()}
+        if inputs == reports.compared:
+            return
+        reports.keys = sorted(difference_updates.wanted_keys(stored, reports.facts))
+        reports.keys_version = sha256("\n".join(reports.keys).encode()).hexdigest()[:16] if reports.keys else ""
+        group = _copy(stored)
+        difference_updates.update_differences(group, reports.facts)
+        with suppress(Conflict, NotFound):  # The group has changed, and the next exchange compares it again.
+            await self._store(group, [], call, part)
+            reports.compared = inputs
+        await asyncio.sleep(0)  # A node can have many groups, and this process also sends heartbeats.
+
+    async def _store(self, group: pb.Group, events: Iterable[pb.Event], call: CallContext, part: int) -> None:
+        """Write a group whose comparison was updated, unless nothing has changed. May raise ``Conflict``."""
+        events = [*events, *difference_updates.update_alert(group, self._writer.name)]
+        if not group.status.comparison.ByteSize():
+            group.status.ClearField("comparison")
+        if group == self._machine.group(group.metadata.name):
+            return
+        update = store_pb2.Mutation(put_status=pb.Object(group=group), expect_version=group.metadata.resource_version)
+        await self._writer.write(call, [update, *(store_pb2.Mutation(record=event) for event in events)], part=part)
+
+    def _current_reports(self, group: pb.Group) -> _GroupReports:
+        """Return the group's reports, without those that are outdated or come from nodes that have left it."""
+        name, members = group.metadata.name, {node.name for node in group.spec.nodes}
+        if name not in self._reports or self._reports[name].uid != group.metadata.uid:
+            self._reports[name] = _GroupReports(group.metadata.uid)
+        reports = self._reports[name]
+        for node, received_at in list(reports.received_at.items()):
+            if node not in members or self._clock() - received_at > REPORT_LIFETIME_SECONDS:
+                del reports.facts[node], reports.received_at[node]
+        return reports
+
+    def _require_group(self, name: str) -> pb.Group:
+        group = self._machine.group(name)
+        if group is None:
+            raise NotFound(msg("api.group_not_found", "group {group!r} does not exist", group=name[:80]))
+        self._require_level()
+        return group
+
+    def _require_level(self) -> None:
+        if self._machine.cluster_level < cluster_level.ROUTINE_OPERATIONS:
+            feature = msg("feature.comparison", "the comparison of nodes")
+            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.ROUTINE_OPERATIONS))
+
+
+def _copy(group: pb.Group) -> pb.Group:
+    copy = pb.Group()
+    copy.CopyFrom(group)
+    return copy

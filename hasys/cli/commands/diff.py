@@ -1,0 +1,127 @@
+"""The ``hasys diff`` command, which shows and accepts the differences between the nodes of a group."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import click
+from rich.text import Text
+
+from hasys.api.schema.differences import BREAKING
+from hasys.api.schema.json_output import pick_fields
+from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.protobuf_time_conversion import format_time
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.name_completion import GROUP
+from hasys.cli.output.printing import output_option, print_json, print_message, print_table
+from hasys.cli.output_translation import translate
+from hasys.cli.terminal_encoding import decode_argument
+from hasys.model.coded_messages import concat, msg
+from hasys.v1 import api_pb2 as api
+
+
+@click.command()
+@click.argument("group", type=GROUP)
+@click.option("--accept", multiple=True, metavar="KEY", help="Accept the difference in KEY as intended. Repeatable.")
+@click.option("--accept-all", is_flag=True, help="Accept all current differences.")
+@click.option("--revoke", multiple=True, metavar="KEY", help="Revoke the acceptance of KEY. Repeatable.")
+@click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history.")
+@output_option("table", "json")
+@click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
+@context_option
+def diff(
+    group: str,
+    accept: tuple[str, ...],
+    accept_all: bool,
+    revoke: tuple[str, ...],
+    reason: str,
+    output: str,
+    as_json: bool,
+) -> None:
+    """Show how the other nodes of GROUP differ from its Active.
+
+    hasys continuously compares what the group depends on: packages, units, configuration files, users, programs,
+    libraries, mounts, certificates and limits. A change appears within about 20 seconds.
+
+    A breaking difference makes the group not redundant, but never prevents a failover. An accepted difference no longer
+    counts, until it changes on either node.
+    """
+    if bool(accept) + accept_all + bool(revoke) > 1:
+        raise click.UsageError(msg("cli_diff.one_change", "--accept, --accept-all and --revoke cannot be combined"))
+
+    async def fetch(cluster: ClusterClient) -> api.DifferencesResponse:
+        keys = dict.fromkeys(accept or revoke, "")
+        if not keys:
+            response = await cluster.differences(group)
+            keys = {item.key: item.fingerprint for item in response.differences if accept_all and not item.accepted}
+            if not keys:
+                return response
+        request = api.AcceptDifferencesRequest(group=group, keys=keys, reason=reason, revoke=bool(revoke))
+        return await cluster.accept_differences(request)
+
+    response = run_with_client(fetch)
+    if as_json or output == "json":
+        print_json(_response_json(response))
+        return
+    if response.differences:
+        print_table(("NODE", "SEVERITY", "KEY", "DIFFERENCE"), [_row(item) for item in response.differences])
+    for line in _summary_lines(response):
+        print_message(line)
+
+
+def _row(item: api.DifferenceView) -> list[str | Text]:
+    message = get_prose(item, "message")
+    if item.accepted:
+        severity = Text(translate(msg("cli_diff.accepted", "Accepted")), style="dim")
+        note = msg("cli_diff.accepted_by", "accepted by {actor}", actor=item.acceptance.actor)
+        message = concat(message, "; ", note, f": {item.acceptance.reason}" if item.acceptance.reason else "")
+    elif item.severity == BREAKING:
+        severity = Text(translate(msg("cli_diff.breaking", "Breaking")), style="red")
+    else:
+        severity = Text(translate(msg("cli_diff.notable", "Notable")), style="yellow")
+    return [Text(item.node), severity, Text(item.key), Text(translate(message))]
+
+
+def _summary_lines(response: api.DifferencesResponse) -> Iterator[str]:
+    if response.omitted:
+        yield msg("cli_diff.omitted", "{count} more differences are not listed", count=response.omitted)
+    if response.unreported:
+        yield msg(
+            "cli_diff.unreported",
+            "the comparison is incomplete: no recent report from {names}",
+            names=", ".join(response.unreported),
+        )
+    elif not response.compared:
+        yield msg("cli_diff.nothing", "{group} runs no program, so there is nothing to compare", group=response.group)
+    elif not response.differences:
+        yield msg(
+            "cli_diff.none",
+            "no differences from {node} in {count} dependencies",
+            node=response.active,
+            count=response.compared,
+        )
+    if any(item.severity == BREAKING and not item.accepted for item in response.differences):
+        yield msg(
+            "cli_diff.advice",
+            "Make the nodes equal, or accept an intended difference with 'hasys diff {group} --accept KEY'.",
+            group=response.group,
+        )
+
+
+def _response_json(response: api.DifferencesResponse) -> dict[str, Any]:
+    """Return the JSON representation of a comparison, as documented in docs/reference/json.md."""
+    return {
+        **pick_fields(response, "group", "active", "compared", "omitted"),
+        "unreported": list(response.unreported),
+        "differences": [
+            {
+                **pick_fields(item, "key", "node", "severity", "message", "accepted"),
+                "acceptedBy": item.acceptance.actor,
+                "acceptedAt": format_time(item.acceptance.time) if item.accepted else "",
+                "reason": item.acceptance.reason,
+            }
+            for item in response.differences
+        ],
+    }

@@ -1,0 +1,401 @@
+"""Discover the dependencies of a group, starting from its units and commands.
+
+A unit leads to its package and its commands, a package to its configuration, and a configuration file to the paths that
+it mentions. The running processes add what they have loaded. Only things that exist on this node are discovered. A
+node that lacks one learns its key from the others.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+
+from hasys.comparison import system_settings
+from hasys.comparison.config_text import significant_lines
+from hasys.comparison.examination import LIMIT_SETTING, Examiner, References
+from hasys.comparison.libraries import find_libraries
+from hasys.comparison.machine import Location, is_below, is_remote
+from hasys.comparison.processes import ProcessUsage
+from hasys.comparison.requirements import Invocation, Requirements
+from hasys.comparison.units import Unit, read_unit
+
+MAX_KEYS = 1500
+"""The number of dependencies that one node discovers for one group."""
+MAX_DIRECTORY_FILES, MAX_DIRECTORY_ENTRIES = 300, 3000
+"""The number of files that are compared in one directory tree, and of entries that are visited to find them."""
+MAX_REFERENCE_DEPTH = 4
+MAX_DEPENDENTS = 30
+"""A package with more dependents than this is a library or an interpreter, and they are not its plugins."""
+_SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_VOLATILE = ("/proc", "/sys", "/dev", "/run", "/tmp", "/var/tmp", "/var/cache", "/var/lock", "/etc/hasys")  # noqa: S108
+_MACHINE_FILES = frozenset(f"/etc/{name}" for name in (
+    "passwd", "group", "shadow", "gshadow", "hosts", "hostname", "resolv.conf", "fstab", "mtab", "machine-id",
+    "localtime", "os-release", "debian_version", "ld.so.cache", "default/locale", "ssl/certs/ca-certificates.crt",
+))  # fmt: skip
+"""The files that describe the whole machine. Other keys cover the parts of them that matter."""
+_SHARED_DIRECTORIES = re.compile(
+    r"/etc/(default|sysconfig|init\.d|init|rc.*\.d|pam\.d|apparmor(\.d)?|security|systemd|ssl|pki|sudoers\.d|apt|dpkg|"
+    r"cron\..*|logrotate\.d|logcheck|rsyslog\.d|sysctl\.d|ufw|insserv.*|network|NetworkManager|ppp|dhcp|resolvconf|"
+    r"dbus-1|profile\.d|bash_completion\.d|alternatives|udev|modprobe\.d|tmpfiles\.d|ld\.so\.conf\.d|xdg|X11|skel|sv|"
+    r"runit|letsencrypt|terminfo|monit|avahi|fonts)(/|$)"
+)
+"""The directories in /etc to which many packages add files. A service depends only on its own files there."""
+_SERVICE_FILES = ("/etc/default", "/etc/sysconfig", "/etc/pam.d", "/etc/apparmor.d", "/etc/security")
+"""The shared directories whose files affect how the service runs. The others hold things such as cron jobs."""
+_INACTIVE_NAME = re.compile(
+    r"\..*|.*(~|-available|\.(bak|old|orig|save|swp|tmp|dist|example|sample|disabled|lock|pid|log|rpmnew|rpmsave))|"
+    r".*[.-](dpkg|ucf)-\w+|.*\.(bak|backup|old|orig)[._-].*|.*[._-]20\d{6}\w*|README.*|.*hasys.*|__pycache__"
+)
+"""The names of backups, editors' files and other entries that no service reads."""
+_CODE_OR_CONFIGURATION = re.compile(
+    r".*\.(py|sh|pl|rb|php|js|jar|war|so|lua|conf|cnf|cfg|ini|env|ya?ml|toml|properties|pem|crt|cer|key|jks|p12|keytab)"
+    r"|.*(config|settings)[^/]*\.(json|xml)|.*/(server|web|context)\.xml"
+)
+_APPLICATION_ROOT = re.compile(r"/(opt|srv|usr/local)/(?!(s?bin|lib|libexec|etc|share)/)[^/]+(?=/)")
+_APPLICATION_DATA = frozenset(
+    ("log", "logs", "tmp", "temp", "work", "cache", "data", "var", "uploads", "node_modules", "site-packages")
+)
+_COMMAND_WORD = re.compile(r"(?:^|[;|&(]|\b(?:exec|then|do|if))\s*([a-z][\w.+-]+)(?=\s|$)", re.MULTILINE)
+_DYNAMIC_IDS = range(61184, 65520)
+"""The IDs that systemd allocates to a service for as long as it runs."""
+_SHELLS = ("sh", "bash", "dash")
+_SYSTEMD_DIRECTORIES = {"StateDirectory": "/var/lib", "LogsDirectory": "/var/log"}
+
+
+class Discovery:
+    """Collects the keys of one group. ``keys`` maps each to whether the service needs the dependency."""
+
+    def __init__(self, examiner: Examiner, requirements: Requirements) -> None:
+        self.keys: dict[str, bool] = {}
+        self.cgroups: list[str] = list(requirements.cgroups)
+        """The cgroups in which the group's processes run."""
+        self.managed_configuration: set[str] = set()
+        """The paths in /etc that were not entered because hasys replicates them."""
+        self._examiner, self._machine, self._packages = examiner, examiner.machine, examiner.packages
+        self._requirements = requirements
+        self._visited: set[tuple[str, str]] = set()
+        self._created_at_start: list[str] = []
+
+    def add_requirements(self) -> None:
+        """Add everything that follows from the specs of the group's resources."""
+        requirements = self._requirements
+        self._add_system_settings()
+        for name in requirements.units:
+            self._add_unit(name)
+        for invocation in requirements.services:
+            self._add_invocation(invocation, is_service=True)
+        for invocation in requirements.helpers:
+            self._add_invocation(invocation, is_service=False)
+        for path in requirements.programs:
+            self._add_program(path, is_service=True)
+        for pattern in requirements.configuration:
+            for path in self._machine.expand(pattern):
+                if "hasys" not in os.path.basename(path):
+                    self._add_configuration(path)
+        for name in self._packages.packages.keys() & requirements.packages:
+            self._add(f"package:{name}")
+        for name in requirements.users:
+            self._add_user(name)
+        for path in requirements.managed_paths:
+            self._add_mounts(os.path.dirname(path))
+            if is_below(path, "/etc", "/usr/local/etc"):
+                self.managed_configuration.add(path)
+
+    def add_usage(self, usage: ProcessUsage) -> None:
+        """Add what the running processes use."""
+        linked = set[str]()
+        for path in sorted(usage.programs):
+            self._add_program(path, is_service=False)
+            if (location := self._machine.locate(path)).is_file:
+                linked.update(find_libraries(self._machine, location.path).found)
+        for path in sorted(usage.libraries - linked):
+            # The system loads modules for name services and character sets into every program.
+            self._add_library(path, is_plugin="/libnss_" not in path and "/gconv/" not in path)
+        for uid in sorted(usage.uids):
+            self._add_user(self._machine.user_name(uid))
+        for port in usage.ports:
+            self._add(f"port:tcp/{port}")
+
+    def add_references(self, references: References, depth: int = 0, *, only_etc: bool = False) -> None:
+        """Add the files, directories, locales, host names and users that a text mentions."""
+        for pattern in references.paths if depth < MAX_REFERENCE_DEPTH else ():
+            if not only_etc or pattern.startswith("/etc/"):
+                for path in self._machine.expand(pattern):
+                    if path == pattern or not _INACTIVE_NAME.fullmatch(os.path.basename(path)):
+                        self._add_mentioned_path(path, depth + 1)
+        for locale in map(system_settings.normalize_locale, references.locales):
+            self._add(f"locale:{locale}")
+        for name in references.words.intersection(system_settings.read_hosts(self._machine)):
+            self._add(f"host:{name}")
+        for name in references.users:
+            self._add_user(name)
+
+    def _add(self, key: str, *, is_required: bool = True) -> None:
+        if (key in self.keys or len(self.keys) < MAX_KEYS) and key.isprintable():
+            self.keys[key] = self.keys.get(key, False) or is_required
+
+    def _is_first_visit(self, purpose: str, name: str) -> bool:
+        is_first = (purpose, name) not in self._visited
+        self._visited.add((purpose, name))
+        return is_first and len(self.keys) < MAX_KEYS
+
+    def _add_system_settings(self) -> None:
+        for name, (_, is_required) in system_settings.SYSTEM_SETTINGS.items():
+            self._add(f"system:{name}", is_required=is_required)
+        for name, is_required in system_settings.SYSCTLS.items():
+            self._add(f"sysctl:{name}", is_required=is_required)
+        for name in system_settings.SYSCTL_LIMITS:
+            self._add(f"limit:{name}")
+        for directory in ("/usr/local/share/ca-certificates", "/etc/pki/ca-trust/source/anchors"):
+            for path in self._walk(directory):
+                self._add(f"file:{path}", is_required=False)
+        for path in ("/etc/security/limits.conf", *self._walk("/etc/security/limits.d")):
+            self._add(f"file:{path}", is_required=False)
+
+    # ------------------------------------------------------------ units and commands
+    def _add_unit(self, name: str) -> None:
+        self._add(f"unit:{name}")
+        unit = read_unit(self._machine, name)
+        if not unit.files or unit.is_masked:
+            return
+        self.cgroups += [f"*.slice/{name}", f"*.slice/*.slice/{name}"]
+        for setting, base in _SYSTEMD_DIRECTORIES.items():
+            self._created_at_start += (f"{base}/{word.partition(':')[0]}" for word in unit.words(setting))
+        self._add_service_package(self._packages.owner_of(unit.files[0]))
+        for setting in filter(LIMIT_SETTING.fullmatch, unit.settings):
+            self._add(f"limit:{name}/{setting}")
+        for other in unit.words("Requires", "BindsTo", "Requisite"):
+            if other.endswith((".service", ".socket")):
+                self._add(f"unit:{other}")
+        for user in unit.words("User"):
+            self._add_user(user)
+        for group in unit.words("Group", "SupplementaryGroups"):
+            self._add_group(group)
+        for path in unit.words("EnvironmentFile"):
+            self._add_configuration(path.lstrip("-"))
+        for path in unit.words("WorkingDirectory", "ReadWritePaths", "ReadWriteDirectories", "RequiresMountsFor"):
+            if path.startswith("/"):
+                self._add_directory(path)
+        self._add_unit_commands(unit)
+        stem = name.partition("@")[0].removesuffix(".service")
+        self._add_conventional_configuration(stem)
+
+    def _add_unit_commands(self, unit: Unit) -> None:
+        for setting, values in unit.settings.items():
+            for value in values if setting.startswith("Exec") else ():
+                try:
+                    argv = shlex.split(value.lstrip("-@+!:"))
+                except ValueError:
+                    argv = value.lstrip("-@+!:").split()
+                self._add_invocation(Invocation(tuple(argv)), is_service=setting == "ExecStart")
+        others = ("Environment", "LoadCredential", "ConditionPathExists", "AssertPathExists")
+        self.add_references(References.of([value for name in others for value in unit.settings.get(name, ())]))
+
+    def _add_invocation(self, invocation: Invocation, *, is_service: bool) -> None:
+        if not invocation.argv:
+            return
+        environment, directory = dict(invocation.environment), invocation.directory or "/"
+        search_path = environment.get("PATH", _SEARCH_PATH)
+        program, *arguments = invocation.argv
+        self._add_program(self._find_program(program, search_path, directory), is_service=is_service)
+        self._add_user(invocation.user)
+        if directory != "/":
+            self._add_directory(directory)
+            for argument in filter(_CODE_OR_CONFIGURATION.fullmatch, arguments):
+                self._add_mentioned_path(os.path.normpath(os.path.join(directory, argument)), depth=1)
+        lines = significant_lines("\n".join([*arguments, *environment.values()]))
+        if os.path.basename(program) in _SHELLS:
+            for word in dict.fromkeys(_COMMAND_WORD.findall("\n".join(lines))):
+                self._add_program(self._find_program(word, search_path, directory), is_service=False)
+        self.add_references(References.of(lines))
+
+    def _find_program(self, name: str, search_path: str, directory: str) -> str:
+        """Return the path of a command, or "" if the search path does not have it."""
+        if "/" in name:
+            return os.path.normpath(os.path.join(directory, name))
+        candidates = (f"{entry}/{name}" for entry in search_path.split(":") if entry.startswith("/"))
+        return next((path for path in candidates if self._machine.locate(path).is_file), "")
+
+    # ------------------------------------------------------------ programs and packages
+    def _add_program(self, path: str, *, is_service: bool) -> None:
+        location = self._locate(path)
+        if location is None or not location.is_file or not self._is_first_visit(f"program {is_service}", path):
+            return
+        self._add(f"program:{path}")
+        owner = self._packages.owner_of(location.path)
+        if is_service:
+            self._add_service_package(owner)
+        if owner:
+            self._add(f"package:{owner}", is_required=False)
+        elif is_service:
+            self._add_conventional_configuration(os.path.basename(path))
+            self._add_application_tree(path)
+        for library in find_libraries(self._machine, location.path).found:
+            self._add_library(library, is_plugin=False)
+        if self._machine.read_bytes(location.path, 2) == b"#!":
+            content = self._examiner.read_content(path, location)
+            words = [word for word in content.interpreter if not word.startswith("-")]
+            for word in words[: 2 if words and words[0].endswith("/env") else 1]:
+                self._add_program(self._find_program(word, _SEARCH_PATH, "/"), is_service=False)
+            self.add_references(content.references, depth=1, only_etc=bool(owner) or path.startswith("/etc/init.d/"))
+
+    def _add_library(self, path: str, *, is_plugin: bool) -> None:
+        """Add a library. The path of a packaged one may contain its version, so its package stands for it."""
+        location = self._locate(path)
+        if location is None or not location.is_file:
+            return
+        if owner := self._packages.owner_of(location.path):
+            self._add(f"package:{owner}", is_required=False)
+            if is_plugin and path.endswith(".so"):
+                self._add(f"library:{path}")
+        else:
+            self._add(f"library:{path}")
+
+    def _add_service_package(self, name: str) -> None:
+        """Add a package that provides the service, with its other parts, its plugins and its configuration."""
+        package = self._packages.packages.get(name)
+        if package is None or package.is_base or not self._is_first_visit("package", name):
+            return
+        self._add(f"package:{name}")
+        for alternatives in package.depends:
+            dependency = self._packages.packages.get(alternatives[0]) if len(alternatives) == 1 else None
+            if dependency is not None and dependency.source == package.source and not dependency.name.startswith("lib"):
+                self._add_service_package(dependency.name)
+            elif dependency is not None:
+                self._add(f"package:{dependency.name}", is_required=False)
+        dependents = self._packages.dependents_of(name)
+        for dependent in dependents if len(dependents) <= MAX_DEPENDENTS else ():
+            if any(path.endswith(".so") for path in self._packages.files_of(dependent)):
+                self._add(f"package:{dependent}")
+        for path in self._packages.files_of(name):
+            if not path.startswith("/etc/"):
+                continue
+            if not _SHARED_DIRECTORIES.match(path):
+                self._add_configuration("/".join(path.split("/")[:3]))
+            elif self._machine.locate(path).is_file and is_below(path, *_SERVICE_FILES):
+                self._add(f"file:{path}")
+            elif self._machine.locate(path).is_file:
+                self._add(f"file:{path}", is_required=False)
+
+    def _add_application_tree(self, path: str) -> None:
+        """Add the code and configuration of an application that is installed without a package, as in /opt/NAME."""
+        root = _APPLICATION_ROOT.match(path)
+        if root and self._is_first_visit("application", root[0]):
+            for file in filter(_CODE_OR_CONFIGURATION.fullmatch, self._walk(root[0], skipped=_APPLICATION_DATA)):
+                self._add(f"file:{file}")
+
+    # ------------------------------------------------------------ files
+    def _locate(self, path: str) -> Location | None:
+        """Return where a path leads, or None if it is not worth comparing. The mounts on its way are added."""
+        if not path.startswith("/") or is_below(path, *_VOLATILE) or path in _MACHINE_FILES:
+            return None
+        location = self._machine.locate(path)
+        if is_below(location.path, *_VOLATILE):
+            return None
+        self._add_mounts(location.path)
+        return None if location.is_off_limits else location
+
+    def _add_mounts(self, path: str) -> None:
+        while path not in ("", "/") and self._is_first_visit("mount", path):
+            mount = self._machine.mounts.get(path)
+            is_listed = path in system_settings.read_fstab(self._machine)
+            if not self._machine.is_managed(path) and (is_listed or (mount is not None and is_remote(mount))):
+                # Nodes may be partitioned differently, but a local disk that failed to mount is always a fault.
+                self._add(f"mount:{path}", is_required=mount is None or is_remote(mount))
+            path = os.path.dirname(path)
+
+    def _add_conventional_configuration(self, name: str) -> None:
+        for pattern in ("/etc/{}", "/etc/{}.conf", "/etc/{}.d", "/etc/default/{}", "/usr/local/etc/{}"):
+            self._add_configuration(pattern.format(name))
+
+    def _add_configuration(self, path: str, depth: int = 0) -> None:
+        """Add a configuration file or all files of a configuration directory, and what they mention."""
+        location = self._locate(path)
+        if location is None or location.entry is None or not self._is_first_visit("configuration", path):
+            return
+        if location.is_file:
+            self._add(f"file:{path}")
+            content = self._examiner.read_content(path, location)
+            self.add_references(content.references, depth, only_etc=bool(content.interpreter))
+        elif location.is_directory and path != "/etc" and not _SHARED_DIRECTORIES.match(path):
+            self._add(f"directory:{path}")
+            for file in self._walk(path):
+                self._add_configuration(file, depth)
+
+    def _add_mentioned_path(self, path: str, depth: int) -> None:
+        location = self._locate(path)
+        if location is None or not self._is_first_visit("mention", path):
+            return
+        is_executable = location.entry is not None and location.is_file and location.entry.mode & 0o111
+        if is_executable and not path.startswith("/etc/"):
+            self._add_program(path, is_service=False)
+            self._add_application_tree(path)
+        elif location.is_file and ".so" in os.path.splitext(path):
+            self._add_library(path, is_plugin=True)
+        elif is_below(path, "/etc", "/usr/local/etc") or (location.is_file and _CODE_OR_CONFIGURATION.fullmatch(path)):
+            if not is_below(path, "/var") or not path.endswith(".key"):  # Name servers maintain their trust anchors.
+                self._add_configuration(path, depth)
+                self._add_application_tree(path)
+        else:
+            # The service writes such a file itself, but it needs the directory.
+            self._add_directory(
+                self._topmost_service_directory(path if location.is_directory else os.path.dirname(path))
+            )
+
+    def _topmost_service_directory(self, path: str) -> str:
+        """Return the first directory of a path that root does not own. The service can create those below it."""
+        for ancestor in _ancestors(path):
+            entry = self._machine.locate(ancestor).entry
+            is_state = os.path.dirname(ancestor) in ("/var/lib", "/var/spool")
+            if entry is not None and (entry.uid or is_state):
+                return ancestor
+        return path
+
+    def _add_directory(self, path: str) -> None:
+        location = self._locate(path)
+        if location is not None and location.is_directory and not is_below(path, *self._created_at_start):
+            self._add(f"directory:{path.rstrip('/') or '/'}")
+
+    def _walk(self, root: str, skipped: Iterable[str] = ()) -> Sequence[str]:
+        """Return the files in a directory tree, those near the top first."""
+        files: list[str] = []
+        pending, seen, visited = [root], {self._machine.locate(root).path}, 0
+        while pending and len(files) < MAX_DIRECTORY_FILES and visited < MAX_DIRECTORY_ENTRIES:
+            directory = pending.pop(0)
+            for name in self._machine.list_directory(directory)[: MAX_DIRECTORY_ENTRIES - visited]:
+                visited += 1
+                if name in skipped or (_INACTIVE_NAME.fullmatch(name) and name != ".env"):
+                    continue
+                location = self._machine.locate(f"{directory}/{name}")
+                if location.is_file:
+                    files.append(f"{directory}/{name}")
+                elif (
+                    location.is_directory and location.path not in seen and not _SHARED_DIRECTORIES.match(location.path)
+                ):
+                    seen.add(location.path)
+                    pending.append(f"{directory}/{name}")
+        return files[:MAX_DIRECTORY_FILES]
+
+    # ------------------------------------------------------------ accounts
+    def _add_user(self, name: str) -> None:
+        user = self._machine.user(name) if name else None
+        if user is None or user.uid == 0 or user.uid in _DYNAMIC_IDS:
+            return
+        self._add(f"user:{name}")
+        if self._requirements.shares_files:
+            self._add(f"uid:{name}")
+        self._add_group(user.groups[0])
+
+    def _add_group(self, name: str) -> None:
+        if (gid := self._machine.group_id(name)) and gid not in _DYNAMIC_IDS:
+            self._add(f"group:{name}")
+            if self._requirements.shares_files:
+                self._add(f"gid:{name}")
+
+
+def _ancestors(path: str) -> Iterator[str]:
+    """Yield the directories on a path from the top, ending with the path itself."""
+    parts = path.split("/")
+    yield from ("/".join(parts[:end]) for end in range(2, len(parts) + 1))

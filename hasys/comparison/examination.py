@@ -1,0 +1,262 @@
+"""Describe the state of one dependency on this machine.
+
+Every node examines the same keys, whichever node discovered them. :mod:`hasys.model.difference_rules` interprets the
+attributes. No content of a file leaves this module except as a keyed digest.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fnmatch
+import os
+import re
+import stat
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from hasys.comparison import processes, system_settings
+from hasys.comparison.config_text import Digester, find_paths, parse_settings, significant_lines
+from hasys.comparison.libraries import find_libraries
+from hasys.comparison.machine import MAX_TEXT_BYTES, Entry, Location, Machine, is_remote
+from hasys.comparison.packages import PackageDatabase, hash_file
+from hasys.comparison.units import read_unit
+from hasys.model.difference_rules import DEFAULT, UNLIMITED
+from hasys.model.errors import ConfigRefused
+from hasys.util import certificate_validity
+
+MAX_HASHED_BYTES = 512 * 1024 * 1024
+"""Larger files are compared by their size."""
+LIMIT_SETTING = re.compile(r"Limit[A-Z]+|Memory(Max|High|Limit|SwapMax)|TasksMax|CPUQuota")
+"""The settings of a unit that have keys of their own, because a higher value does no harm."""
+_PER_HOST_FILES = re.compile(
+    "|".join(
+        fnmatch.translate(pattern)
+        for pattern in (
+            "*snakeoil*", "*/ssh_host_*", "*/rndc.key", "*/unbound_control.*", "*/unbound_server.*", "*/debian.cnf",
+            "*/dhparam*", "*/dh.pem", "/etc/dovecot/private/*", "/etc/machine-id", "/etc/hostname", "/etc/mailname",
+        )
+    )
+)  # fmt: skip
+"""The files that packages generate separately on each machine. Only their existence and permissions count."""
+_NAMED_SETTINGS_FILE = re.compile(r".*\.(conf|cnf|cfg|cf|ini|env|ya?ml|toml|properties)|/etc/(default|sysconfig)/.*")
+"""The files whose lines begin with names. In another file, the first word of a line could be a secret."""
+_LOCALE = re.compile(r"\b[a-z]{2}_[A-Z]{2}\.[\w-]+")
+_HOST_NAME = re.compile(r"[A-Za-z][\w.-]{1,80}")
+_MAX_WORDS = 2000
+_MAX_MISSING_LIBRARIES = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Fact:
+    """The state of a dependency. It has no attributes if the dependency is missing."""
+
+    attributes: Mapping[str, str] = field(default_factory=dict)
+    settings: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class References:
+    """The things that a text mentions. They stay on this machine, unless they turn out to be dependencies."""
+
+    paths: tuple[str, ...] = ()
+    locales: tuple[str, ...] = ()
+    words: frozenset[str] = frozenset()
+    """The words that could be host names."""
+    users: tuple[str, ...] = ()
+
+    @staticmethod
+    def of(lines: list[str]) -> References:
+        text, settings = "\n".join(lines), parse_settings(lines)
+        users = (value.strip("'\"").partition(" ")[0] for name in ("user", "User") for value in settings.get(name, ()))
+        words = frozenset(list(dict.fromkeys(_HOST_NAME.findall(text)))[:_MAX_WORDS])
+        return References(tuple(find_paths(text)), tuple(set(_LOCALE.findall(text))), words, tuple(users))
+
+
+@dataclass(frozen=True, slots=True)
+class FileContent:
+    """The result of reading a file."""
+
+    fact: Fact
+    references: References = References()
+    interpreter: tuple[str, ...] = ()
+    """The words of a script's first line."""
+    expires: float | None = None
+    """For a certificate, the end of its validity in seconds since 1970."""
+
+
+class Examiner:
+    """Examines keys during one pass."""
+
+    def __init__(self, machine: Machine, packages: PackageDatabase, digester: Digester) -> None:
+        self.machine, self.packages, self._digester = machine, packages, digester
+        self._handlers: Mapping[str, Callable[[str], Fact | None]] = {
+            "package": self._examine_package,
+            "unit": self._examine_unit,
+            "limit": self._examine_limit,
+            "file": self._examine_file,
+            "directory": self._examine_directory,
+            "program": self._examine_program,
+            "library": self._examine_binary,
+            "mount": self._examine_mount,
+            "user": lambda name: _fact(groups=",".join(user.groups) if (user := machine.user(name)) else None),
+            "uid": lambda name: _fact(value=user.uid if (user := machine.user(name)) else None),
+            "group": lambda name: _fact(value=None if machine.group_id(name) is None else "exists"),
+            "gid": lambda name: _fact(value=machine.group_id(name)),
+            "sysctl": lambda name: _fact(value=system_settings.read_sysctl(machine, name)),
+            "system": self._examine_system,
+            "locale": lambda name: _fact(value="installed" if name in system_settings.list_locales(machine) else None),
+            "host": lambda name: _fact(value=system_settings.read_hosts(machine).get(name)),
+        }
+
+    def examine(self, key: str, *, is_running: bool) -> Fact | None:
+        """Return the state of a dependency, or None if it is off limits or of a kind from a later version.
+
+        ``is_running`` says whether the group has processes on this node, which then own its ports.
+        """
+        kind, _, name = key.partition(":")
+        if kind == "port":
+            listeners = () if is_running else processes.list_listeners(self.machine)
+            is_taken = any(name == f"tcp/{port}" and is_wildcard for port, is_wildcard, _ in listeners)
+            return _fact(value="taken" if is_taken else "available")
+        handler = self._handlers.get(kind)
+        return self.machine.memoize(("fact", key), lambda: handler(name)) if handler else None
+
+    def _examine_package(self, name: str) -> Fact:
+        package = self.packages.packages.get(name)
+        if package is None:
+            return Fact()
+        unmet = self.packages.first_unmet_dependency(package)
+        return _fact(version=package.version, state=package.state or None, unmet=unmet or None)
+
+    def _examine_system(self, name: str) -> Fact | None:
+        setting = system_settings.SYSTEM_SETTINGS.get(name)
+        return _fact(value=setting[0](self.machine)) if setting else None
+
+    def _examine_unit(self, name: str) -> Fact:
+        unit = read_unit(self.machine, name)
+        if not unit.files or unit.is_masked:
+            return _fact(type="masked" if unit.is_masked else None)
+        settings = {
+            setting: values for setting, values in unit.settings.items() if not LIMIT_SETTING.fullmatch(setting)
+        }
+        lines = [f"{setting}={value}" for setting, values in sorted(settings.items()) for value in values]
+        attributes = {"type": "loaded", **self._digester.describe_lines(name, lines)}
+        if all(self.packages.matches_package(path) for path in unit.files):
+            attributes["packaged"] = "yes"
+        return Fact(attributes, self._digester.describe_settings(name, settings, is_public=True))
+
+    def _examine_limit(self, name: str) -> Fact | None:
+        unit_name, _, setting = name.rpartition("/")
+        if not unit_name:
+            return _fact(value=system_settings.read_sysctl(self.machine, name))
+        unit = read_unit(self.machine, unit_name)
+        if not LIMIT_SETTING.fullmatch(setting):
+            return None
+        default = DEFAULT if setting.startswith(("Limit", "Tasks")) else UNLIMITED
+        return _fact(value=" ".join(unit.words(setting)) or default)
+
+    def _examine_mount(self, point: str) -> Fact:
+        mount = self.machine.mounts.get(point)
+        if mount is None:
+            return _fact(type="unmounted" if point in system_settings.read_fstab(self.machine) else None)
+        if mount.type == "autofs" or is_remote(mount):
+            return _fact(value="remote" if mount.writable else "remote, read-only")
+        return _fact(value="local")
+
+    # ------------------------------------------------------------ files
+    def _describe_entry(self, entry: Entry) -> dict[str, str]:
+        return {
+            "type": "file" if stat.S_ISREG(entry.mode) else "directory" if stat.S_ISDIR(entry.mode) else "special file",
+            "owner": f"{self.machine.user_name(entry.uid)}:{self.machine.group_name(entry.gid)}",
+            "mode": f"{stat.S_IMODE(entry.mode):04o}",
+        }
+
+    def _examine_directory(self, path: str) -> Fact | None:
+        location = self.machine.locate(path)
+        if location.entry is None:
+            return None if location.is_off_limits else Fact()
+        mount = self.machine.mount_of(location.path)
+        restriction = {"restriction": "ro"} if mount is not None and not mount.writable else {}
+        return Fact(self._describe_entry(location.entry) | restriction)
+
+    def _examine_file(self, path: str) -> Fact | None:
+        location = self.machine.locate(path)
+        if location.entry is None:
+            return None if location.is_off_limits else Fact()
+        attributes = self._describe_entry(location.entry)
+        if not location.is_file:
+            return Fact(attributes)
+        if _PER_HOST_FILES.match(path) or _PER_HOST_FILES.match(location.path):
+            return Fact(attributes | {"secret": "yes"})
+        content = self.read_content(path, location)
+        if self.packages.matches_package(location.path):
+            attributes["packaged"] = "yes"
+        if content.expires is not None and content.expires < time.time():
+            attributes["expired"] = time.strftime("%Y-%m-%d", time.gmtime(content.expires))
+        return Fact({**attributes, **content.fact.attributes}, content.fact.settings)
+
+    def _examine_binary(self, path: str) -> Fact | None:
+        """Examine a program or a library. For one that is as its package installed it, the package's version counts."""
+        location = self.machine.locate(path)
+        if location.entry is None or not location.is_file or not self.packages.matches_package(location.path):
+            return self._examine_file(path)
+        return Fact(self._describe_entry(location.entry) | {"content": "packaged"})
+
+    def _examine_program(self, path: str) -> Fact | None:
+        fact, location = self._examine_binary(path), self.machine.locate(path)
+        if fact is None or not location.is_file:
+            return fact
+        libraries = find_libraries(self.machine, location.path)
+        damaged = next((found for found in libraries.found if self.packages.matches_package(found) is False), None)
+        restriction = None
+        with contextlib.suppress(OSError):
+            restriction = "noexec" if os.statvfs(self.machine.root + location.path).f_flag & os.ST_NOEXEC else None
+        defects = _fact(
+            unresolved=", ".join(libraries.missing[:_MAX_MISSING_LIBRARIES]) or None,
+            damaged=damaged,
+            restriction=restriction,
+        )
+        return Fact({**fact.attributes, **defects.attributes})
+
+    def read_content(self, path: str, location: Location) -> FileContent:
+        """Return the content of the regular file that ``path`` leads to."""
+        purpose = "content", path, self._digester
+        return self.machine.derive(purpose, location.path, lambda: self._read_content(path, location))
+
+    def _read_content(self, path: str, location: Location) -> FileContent:
+        digester, signature = self._digester, self.machine.signature(location.path)
+        size = signature[1] if signature else 0
+        data = self.machine.read_bytes(location.path) if size <= MAX_TEXT_BYTES else b"\0"
+        if b"\0" in data:
+            digest = hash_file(self.machine.root + location.path, "sha256") if size <= MAX_HASHED_BYTES else str(size)
+            return FileContent(_fact(content=digester.digest(path, digest)))
+        text = data.decode("latin-1")  # Every byte counts, whatever the file's encoding is.
+        if re.search(r"^-----BEGIN [A-Z ]*(CERTIFICATE|PRIVATE KEY)-----", text, re.MULTILINE):
+            return self._read_pem(path, location, text)
+        lines = significant_lines(text)
+        is_public = location.entry is not None and bool(location.entry.mode & stat.S_IROTH)
+        has_names = _NAMED_SETTINGS_FILE.fullmatch(path) and (
+            is_public or all("=" in line or line[0] == "[" for line in lines)
+        )
+        settings = digester.describe_settings(path, parse_settings(lines), is_public=is_public) if has_names else {}
+        interpreter = tuple(text[2:].partition("\n")[0].split()) if text.startswith("#!") else ()
+        return FileContent(Fact(digester.describe_lines(path, lines), settings), References.of(lines), interpreter)
+
+    def _read_pem(self, path: str, location: Location, text: str) -> FileContent:
+        attributes = {"content": self._digester.digest(path, "".join(text.split()))}
+        if "PRIVATE KEY-----" in text:
+            attributes |= {"secret": "yes"}
+        file = Path(self.machine.root + location.path)
+        try:
+            expires, names = certificate_validity.read_validity(file).not_after, certificate_validity.read_names(file)
+        except ConfigRefused:
+            return FileContent(Fact(attributes))
+        attributes["names"] = self._digester.digest(*sorted({self._digester.make_portable(name) for name in names}))
+        return FileContent(Fact(attributes), expires=expires)
+
+
+def _fact(**attributes: object) -> Fact:
+    """Return a fact with the attributes that are not None."""
+    return Fact({name: str(value) for name, value in attributes.items() if value is not None})

@@ -1,0 +1,58 @@
+"""The starting points from which the dependencies of a group are discovered."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+
+
+@dataclass(frozen=True, slots=True)
+class Invocation:
+    """A command that a resource or a monitor runs."""
+
+    argv: tuple[str, ...]
+    user: str = ""
+    directory: str = ""
+    environment: tuple[tuple[str, str], ...] = ()
+
+    @staticmethod
+    def of(source: pb.Run | pb.Script | mpb.ScriptMonitor) -> Invocation:
+        return Invocation(
+            tuple(source.command), source.user, source.working_directory, tuple(sorted(source.env.items()))
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Requirements:
+    """The things that the specs of resources name. Adding two of them combines them."""
+
+    units: tuple[str, ...] = ()
+    services: tuple[Invocation, ...] = ()
+    """The commands that start a service. The packages of their programs are compared with all their configuration."""
+    helpers: tuple[Invocation, ...] = ()
+    """The other commands, such as stop and status scripts."""
+    programs: tuple[str, ...] = ()
+    """The absolute paths of further service programs. Those that do not exist are ignored."""
+    configuration: tuple[str, ...] = ()
+    """Configuration files and directories, which may contain wildcards. Those that do not exist are ignored."""
+    packages: tuple[str, ...] = ()
+    """Further packages whose version matters. Those that are not installed are ignored."""
+    users: tuple[str, ...] = ()
+    cgroups: tuple[str, ...] = ()
+    """The cgroups of the group's processes, relative to the cgroup file system."""
+    managed_paths: tuple[str, ...] = ()
+    """The files and directories that hasys itself makes the same on every node."""
+    shares_files: bool = False
+    """Whether files move between the nodes with their numeric owners."""
+
+    def __add__(self, other: Requirements) -> Requirements:
+        names = [field.name for field in fields(self) if field.name != "shares_files"]
+        combined = {name: getattr(self, name) + getattr(other, name) for name in names}
+        return Requirements(**combined, shares_files=self.shares_files or other.shares_files)
+
+    @property
+    def runs_programs(self) -> bool:
+        """Whether there is anything to compare. A group that has only addresses and disks depends on no software."""
+        return bool(self.units or self.services or self.helpers or self.programs or self.configuration)

@@ -1,0 +1,266 @@
+"""Decide whether a dependency differs between two nodes, and whether the difference would break the service.
+
+A dependency has a key of the form ``KIND:NAME``. Its state on one node is a set of attributes, which is empty if the
+dependency is missing there. :mod:`hasys.comparison.examination` produces the attributes. The rules have a direction:
+a newer package on the Standby is harmless, and an older one may be unable to read the data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.package_versions import compare_versions
+
+PRIVATE_PREFIX = "#"
+"""Marks the value of a setting as a digest."""
+UNLIMITED, DEFAULT = "infinity", "default"
+MAX_NAMED_SETTINGS = 4
+_CONTENT = ("content", "portable", "packaged")
+"""The attributes that describe a file's content. ``portable`` is the digest without the node's names and addresses."""
+_SUFFIXES = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
+_MEMORY_TOLERANCE = 0.9
+"""Machines of the same size report slightly different amounts of memory."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeFact:
+    """The state of one dependency on one node."""
+
+    node: str
+    attributes: Mapping[str, str]
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """The settings in a file, which only explain a difference. The value of a setting that is not set is empty."""
+
+    def __getitem__(self, name: str) -> str:
+        return self.attributes.get(name, "")
+
+
+@dataclass(frozen=True, slots=True)
+class Assessment:
+    """The description of one difference."""
+
+    message: str
+    is_breaking: bool
+    """Whether the service would not work on the Standby as it does on the Active, if it needs the dependency."""
+
+
+def are_equivalent(key: str, first: Mapping[str, str], second: Mapping[str, str]) -> bool:
+    """Return whether two nodes have the same dependency, apart from their own names and addresses."""
+    if first == second:
+        return True
+    if key.startswith(("uid:", "gid:")) and not (first and second):
+        return True  # The key of the user or group reports that it is missing.
+    if key == "system:memory":
+        low, high = sorted(_as_number(attributes.get("value", "")) or 0.0 for attributes in (first, second))
+        return low >= high * _MEMORY_TOLERANCE
+    return _has_same_content(first, second) and all(
+        first.get(name) == second.get(name) for name in {*first, *second} if name not in _CONTENT
+    )
+
+
+def assess(key: str, active: NodeFact, standby: NodeFact) -> Assessment | None:
+    """Describe how the Standby differs from the Active in one dependency, or return None if it does not."""
+    if are_equivalent(key, active.attributes, standby.attributes):
+        return None
+    kind = key.partition(":")[0]
+    if not standby.attributes:
+        return Assessment(msg("difference.missing", "missing on {node}", node=standby.node), not _is_empty(active))
+    if not active.attributes:
+        is_harmless = kind != "file" or _is_empty(standby) or any(standby[name] for name in ("packaged", "secret"))
+        return Assessment(msg("difference.extra", "exists only on {node}", node=standby.node), not is_harmless)
+    return _RULES.get(kind, _assess_value)(active, standby)
+
+
+def _has_same_content(first: Mapping[str, str], second: Mapping[str, str]) -> bool:
+    return first.get("content") == second.get("content") or (
+        "portable" in first and first["portable"] == second.get("portable")
+    )
+
+
+def _is_empty(fact: NodeFact) -> bool:
+    return fact["content"] == "empty"
+
+
+def _contrast(active: NodeFact, standby: NodeFact, active_value: str, standby_value: str) -> str:
+    unset = msg("difference.unset", "not set")
+    return msg(
+        "difference.contrast",
+        "{standby_value} on {standby}, {active_value} on {active}",
+        standby_value=standby_value or unset,
+        standby=standby.node,
+        active_value=active_value or unset,
+        active=active.node,
+    )
+
+
+def _contrast_attribute(name: str, active: NodeFact, standby: NodeFact) -> str:
+    return _contrast(active, standby, active[name], standby[name])
+
+
+def _assess_value(active: NodeFact, standby: NodeFact) -> Assessment:
+    return Assessment(_contrast_attribute("value", active, standby), is_breaking=True)
+
+
+def _assess_limit(active: NodeFact, standby: NodeFact) -> Assessment:
+    """Assess a number for which more is better."""
+    ours, theirs = _as_number(active["value"]), _as_number(standby["value"])
+    is_higher = standby["value"] == UNLIMITED or (ours is not None and theirs is not None and theirs >= ours)
+    return Assessment(_contrast_attribute("value", active, standby), not is_higher)
+
+
+def _as_number(text: str) -> float | None:
+    """Parse a limit such as ``65536``, ``2G``, ``50%`` or ``1024:4096``, of which the soft limit counts."""
+    text = text.partition(":")[0].removesuffix("%")
+    factor = _SUFFIXES.get(text[-1:])
+    try:
+        return float(text[:-1]) * factor if factor else float(text)
+    except ValueError:
+        return None
+
+
+def _assess_package(active: NodeFact, standby: NodeFact) -> Assessment:
+    for fact in (standby, active):
+        if fact["state"]:
+            message = msg(
+                "difference.package_unfinished",
+                "not completely installed on {node} ({output}); run 'dpkg --configure -a' there",
+                node=fact.node,
+                output=fact["state"],
+            )
+            return Assessment(message, fact is standby)
+        if fact["unmet"] and active["unmet"] != standby["unmet"]:
+            message = msg(
+                "difference.package_unmet",
+                "needs {name}, which is not installed on {node}",
+                name=fact["unmet"],
+                node=fact.node,
+            )
+            return Assessment(message, fact is standby)
+    is_older = compare_versions(standby["version"], active["version"], upstream_only=True) < 0
+    versions = _contrast_attribute("version", active, standby)
+    return Assessment(msg("difference.version", "version {values}", values=versions), is_older)
+
+
+def _assess_user(active: NodeFact, standby: NodeFact) -> Assessment:
+    lacks_group = bool(set(active["groups"].split(",")) - set(standby["groups"].split(",")))
+    groups = _contrast_attribute("groups", active, standby)
+    return Assessment(msg("difference.groups", "groups {values}", values=groups), lacks_group)
+
+
+def _assess_port(active: NodeFact, standby: NodeFact) -> Assessment:
+    is_taken = standby["value"] != "available"
+    node = standby.node if is_taken else active.node
+    return Assessment(msg("difference.port_taken", "another program listens on it on {node}", node=node), is_taken)
+
+
+def _assess_mount(active: NodeFact, standby: NodeFact) -> Assessment:
+    for fact in (standby, active):
+        if fact["type"] == "unmounted":
+            message = msg("difference.unmounted", "in /etc/fstab but not mounted on {node}", node=fact.node)
+            return Assessment(message, fact is standby)
+    return _assess_value(active, standby)
+
+
+def _assess_file(active: NodeFact, standby: NodeFact) -> Assessment:
+    """Assess a file, a directory or a unit, which can differ in several ways at once."""
+    if active["type"] != standby["type"]:
+        return Assessment(_contrast_attribute("type", active, standby), is_breaking=True)
+    parts = [
+        Assessment(message, fact is standby)
+        for fact, other in ((standby, active), (active, standby))
+        for name, message in _defects(fact).items()
+        if fact[name] and fact[name] != other[name]
+    ]
+    if not _has_same_content(active.attributes, standby.attributes):
+        parts.append(_assess_content(active, standby))
+    if active["owner"] != standby["owner"]:
+        is_public = standby["type"] == "file" and _mode(standby) & 0o005 == (_mode(active) >> 6) & 0o005
+        owners = _contrast_attribute("owner", active, standby)
+        parts.append(Assessment(msg("difference.owner", "owner {values}", values=owners), not is_public))
+    if active["mode"] != standby["mode"]:
+        modes = _contrast_attribute("mode", active, standby)
+        parts.append(Assessment(msg("difference.mode", "mode {values}", values=modes), _is_mode_worse(active, standby)))
+    message = join_texts("; ", (part.message for part in parts)) or msg("difference.other", "differs")
+    return Assessment(message, any(part.is_breaking for part in parts))
+
+
+def _defects(fact: NodeFact) -> dict[str, str]:
+    """Return the description of each attribute that is present only if something is wrong."""
+    node = fact.node
+    return {
+        "unresolved": msg(
+            "difference.library_missing", "needs {name}, which is missing on {node}", name=fact["unresolved"], node=node
+        ),
+        "damaged": msg(
+            "difference.library_damaged",
+            "needs {path}, which differs from its package on {node}",
+            path=fact["damaged"],
+            node=node,
+        ),
+        "expired": msg(
+            "difference.certificate_expired",
+            "the certificate on {node} expired on {date}",
+            node=node,
+            date=fact["expired"],
+        ),
+        "restriction": msg(
+            "difference.mount_restriction",
+            "its file system is mounted with {option} on {node}",
+            option=fact["restriction"],
+            node=node,
+        ),
+    }
+
+
+def _mode(fact: NodeFact) -> int:
+    try:
+        return int(fact["mode"], 8)
+    except ValueError:
+        return 0
+
+
+def _is_mode_worse(active: NodeFact, standby: NodeFact) -> bool:
+    lost, gained = _mode(active) & ~_mode(standby), _mode(standby) & ~_mode(active)
+    if standby["type"] != "file":
+        return bool(lost)
+    # Many services refuse a private key that others can read, and configuration that others can write.
+    return bool(lost & ~0o222 or gained & (0o007 if standby["secret"] else 0o002))
+
+
+def _assess_content(active: NodeFact, standby: NodeFact) -> Assessment:
+    if active["names"] and standby["names"]:
+        if active["names"] != standby["names"]:
+            message = msg("difference.certificate_names", "the certificates have different names or types of issuer")
+            return Assessment(message, is_breaking=True)
+        return Assessment(msg("difference.certificate", "another certificate for the same names"), is_breaking=False)
+    if active["secret"] and standby["secret"]:
+        return Assessment(msg("difference.private_key", "another private key"), is_breaking=False)
+    if active["packaged"] and standby["packaged"]:
+        return Assessment(msg("difference.packaged", "unmodified, from another package version"), is_breaking=False)
+    names = sorted(name for name, value in active.settings.items() if standby.settings.get(name, value) != value)
+    parts = [_describe_setting(name, active, standby) for name in names[:MAX_NAMED_SETTINGS]]
+    if len(names) > MAX_NAMED_SETTINGS:
+        parts.append(msg("difference.more_settings", "{count} more settings", count=len(names) - MAX_NAMED_SETTINGS))
+    return Assessment(join_texts("; ", parts) or msg("difference.content", "the content differs"), is_breaking=True)
+
+
+def _describe_setting(name: str, active: NodeFact, standby: NodeFact) -> str:
+    ours, theirs = active.settings[name], standby.settings[name]
+    if not ours or not theirs:
+        node = active.node if ours else standby.node
+        return msg("difference.setting_one_node", "{name} is set only on {node}", name=name, node=node)
+    if ours.startswith(PRIVATE_PREFIX) or theirs.startswith(PRIVATE_PREFIX):
+        return msg("difference.setting", "{name} differs", name=name)
+    return concat(name, " ", _contrast(active, standby, ours, theirs))
+
+
+_RULES: Mapping[str, Callable[[NodeFact, NodeFact], Assessment]] = {
+    "package": _assess_package,
+    "user": _assess_user,
+    "limit": _assess_limit,
+    "port": _assess_port,
+    "mount": _assess_mount,
+    **dict.fromkeys(("unit", "file", "program", "library", "directory"), _assess_file),
+}

@@ -1,0 +1,66 @@
+"""Test that a Standby with another configuration is reported, and that a failover takes place in spite of it."""
+
+import json
+from typing import Any
+
+import pytest
+
+from hasys.lab.cluster import group_of
+from hasys.lab.shell import until
+from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.instrumented import Cluster
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
+
+KEY = "file:/opt/shop/shop.conf"
+MANIFEST = """
+apiVersion: hasys/v1
+kind: Group
+metadata: {name: shop}
+spec: {nodes: [{name: n1, priority: 100}, {name: n2}]}
+---
+apiVersion: hasys/v1
+kind: Application
+metadata: {name: server, group: shop}
+spec: {run: {command: [/opt/shop/bin/serve]}}
+"""
+INSTALL = """
+mount -t tmpfs tmpfs /opt && mkdir -p /opt/shop/bin && cd /opt/shop
+printf '#!/bin/sh\\nexec sleep 86400\\n' >bin/serve && chmod 755 bin/serve
+printf 'name = %s\\nbind-address = %s\\npassword = %s\\n' "$(hostname)" "$1" "$2" >shop.conf
+"""
+
+
+def differences(cluster: Cluster, *options: str) -> list[dict[str, Any]]:
+    found: list[dict[str, Any]] = json.loads(cluster.hasys("diff", "shop", "--json", *options))["differences"]
+    return found
+
+
+def test_difference_is_reported_but_does_not_prevent_failover() -> None:
+    with lab_or_skip() as lab:
+        cluster = Cluster(lab)
+        cluster.start()
+        cluster.machine("n1").run("sh", "-c", INSTALL, "install", "0.0.0.0", "first-secret")
+        cluster.machine("n2").run("sh", "-c", INSTALL, "install", "127.0.0.1", "second-secret")
+        cluster.apply(MANIFEST)
+        cluster.wait_running("shop", "n1")
+
+        status = cluster.wait(lambda s: group_of(s, "shop").get("onlyDifferences"), 60, "the difference")
+        assert not group_of(status, "shop")["redundant"]
+        assert [(item["key"], item["node"], item["severity"], item["message"]) for item in differences(cluster)] == [
+            (KEY, "n2", "Breaking", "bind-address 127.0.0.1 on n2, 0.0.0.0 on n1; password differs")
+        ]
+        assert "-secret" not in cluster.hasys("get", "group", "shop", "-o", "yaml")
+        assert "StandbyDiffers" in cluster.hasys("events", "shop")
+
+        assert differences(cluster, "--accept", KEY)[0]["accepted"]
+        cluster.wait_redundant("shop")
+        assert not differences(cluster, "--revoke", KEY)[0]["accepted"]
+        assert KEY in cluster.hasys("switchover", "shop", "--dry-run")
+
+        cluster.machine("n1").power_off()
+        cluster.wait_running("shop", "n2")
+        assert [(item["key"], item["node"]) for item in differences(cluster)] == [(KEY, "n1")]
+        repair = "s/127.0.0.1/0.0.0.0/; s/second/first/"
+        cluster.machine("n2").run("sed", "-i", repair, "/opt/shop/shop.conf")
+        until(lambda: not differences(cluster), 60, "the repair to match the last facts of n1", every=1)
