@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hasys.model.coded_messages import join_texts, msg
+from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceFault, InterfaceLossPolicy
@@ -230,6 +231,8 @@ class DatabaseReplica:
 
     state: str = ""
     message: str = ""
+    history: DatabaseHistory | None = None
+    """The node reports this only while the record names no primary."""
 
 
 MAX_FAULT_TIMES = 8

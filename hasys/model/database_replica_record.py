@@ -14,6 +14,23 @@ from dataclasses import dataclass, replace
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
+UNKNOWN_SYSTEM = "unknown"
+"""The system identifier of a restored database that had not run yet at the time of the backup, but may have since."""
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseHistory:
+    """What the files of a replica say about its past. After a restore, this shows which replica is the newest."""
+
+    system: str = ""
+    """The system identifier of the data. Empty if there is no usable data."""
+    timeline: int = 0
+    """The highest timeline that the replica has reached."""
+    was_primary: bool = False
+    """Whether the replica was writable when it last ran."""
+    was_promoted_by_hasys: bool = False
+    """Whether hasys allocated the timeline on which it last wrote."""
+
 
 @dataclass(frozen=True, slots=True)
 class ReplicaRecord:
@@ -49,16 +66,23 @@ class ReplicaRecord:
         if self.can_serve(node):
             return self
         given_up = self.line or self.given_up  # 0: the previously forced replica was never promoted
+        system = "" if self.system == UNKNOWN_SYSTEM else self.system
         return replace(
-            self, primary=node, partner="", line=0, floor=0, generation=self.generation + 1, given_up=given_up
-        )
+            self, system=system, primary=node, partner="", line=0, floor=0, generation=self.generation + 1,
+            given_up=given_up,
+        )  # fmt: skip
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether no replica may serve, because a restore has made it unknown which one is the newest."""
+        return bool(self.system) and not self.primary
 
     def can_serve(self, node: str) -> bool:
         """Return whether the group may run on ``node``.
 
         Before the first start every node may, and that start determines whose data is authoritative.
         """
-        return not self.system or node in (self.primary, self.partner)
+        return not (self.system or self.primary) or node in (self.primary, self.partner)
 
 
 @dataclass(frozen=True, slots=True)

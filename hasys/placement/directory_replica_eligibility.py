@@ -146,6 +146,20 @@ def is_inconsistent(node: str, group: Group) -> bool:
     )
 
 
+def force_primary(node: str, group: Group) -> CopySet:
+    """Return the in-sync set in which, by an operator's decision, the replica on ``node`` is authoritative.
+
+    Without a stored set, as after a restore, the generation must pass that of every replica. A node that is down would
+    otherwise return with a higher one, and its outdated set would count as the newer.
+    """
+    record = group.record.directories
+    if record.members:
+        return record.force_primary(node)
+    reports = [replica.metadata for replica in group.directory_replicas.values() if replica.metadata is not None]
+    highest = max((max(entry.copies.generation, entry.floor) for entry in reports), default=0)
+    return record.force_primary(node, generation_step=highest + SITE_GENERATION_STEP)
+
+
 def explain_awaiting_first_reports(builder: DecisionBuilder, name: str) -> str:
     """Return why a new group is still waiting for its nodes to report their replicas, or "" if it is not.
 
@@ -285,7 +299,9 @@ def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> Non
     # when the group moves.
     steps_down = record.writer in incarnations and is_externally_modified(record.writer, group)
     allowed = {record.writer} if record.kept and not steps_down else record.members.keys()
-    usable = [node for node in record.members if incarnations.get(node) and node in allowed]
+    usable = [
+        node for node in record.members if incarnations.get(node) and node in allowed and not _is_blank(node, group)
+    ]
     unreported = [view.nodes[node] for node in record.members if node not in incarnations and node in view.nodes]
     if not usable:
         return
@@ -343,6 +359,13 @@ def _permit_last_primary(
     ):
         updated = replace(record.permit_out_of_sync_primary(primary, incarnations), lossy=True)
         builder.set_group_record(group.name, replace(group.record, directories=updated))
+
+
+def _is_blank(node: str, group: Group) -> bool:
+    """Return whether a member of the in-sync set has lost its replica, as after a reinstallation of its machine."""
+    replicas = group.directory_replicas
+    has_served = bool(group.record.directories.members[node])
+    return has_served and replicas[node].metadata is None and any(replica.metadata for replica in replicas.values())
 
 
 def _has_abandoned_timeline(node: str, group: Group) -> bool:

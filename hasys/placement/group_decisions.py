@@ -23,6 +23,7 @@ from hasys.placement import (
     post_failover_reboot,
     pre_switchover_sync,
     previous_holder_wait,
+    restored_replicas,
     role_table_outcomes,
     scheduled_operations,
     switchover_stop_supervisor,
@@ -64,6 +65,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         return
     switchover_stop_supervisor.reconcile(builder, name)
     pre_switchover_sync.reconcile(builder, name)
+    restored_replicas.reconcile(builder, name)
     directory_replica_eligibility.reconcile(builder, name)
     if wait_reason := directory_replica_eligibility.explain_awaiting_first_reports(builder, name):
         _record_phase(builder, name, (Phase.STOPPED, wait_reason))

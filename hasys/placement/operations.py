@@ -377,8 +377,9 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
         )
     if outdated:
         replica_records = {name: record.force_primary(op.node) for name, record in group.record.copies.items()}
-        in_sync_set = group.record.directories
-        new_set = in_sync_set.force_primary(op.node) if incomplete else in_sync_set
+        new_set = (
+            directory_replica_eligibility.force_primary(op.node, group) if incomplete else group.record.directories
+        )
         builder.set_group_record(op.group, replace(group.record, copies=replica_records, directories=new_set))
         builder.add_group_event(op.group, "CommitsGivenUp", actor=op.actor, node=op.node, cause=outdated)
     return _begin_move(builder, op, op.node, revoke=True)

@@ -20,6 +20,7 @@ from hasys.placement import (
     maintenance,
     network_fault_failover,
     node_selection,
+    restored_replicas,
 )
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
@@ -108,6 +109,7 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
                 "no node can run the group: {reason}",
                 reason=node_selection.describe_ineligible_nodes(group, builder.view),
             )
+            + restored_replicas.offer_forced_start(group, builder.view)
         )
     operation = group.assignment.operation if group.owner else ""  # A rolling restart tracks its instances by this.
     builder.set_group_assignment(

@@ -15,6 +15,7 @@ from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
 from hasys.model.coded_messages import msg, restore_codes
+from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceLossPolicy
@@ -114,9 +115,16 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
 
 def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseReplica]:
     return {
-        node: model.DatabaseReplica(status.state, restore_codes(status.message, status.codes))
+        node: model.DatabaseReplica(status.state, restore_codes(status.message, status.codes), _history_of(status))
         for node, status in database.status.copies.items()
     }
+
+
+def _history_of(status: pb.CopyStatus) -> DatabaseHistory | None:
+    if not status.HasField("history"):
+        return None
+    history = status.history
+    return DatabaseHistory(history.system, history.timeline, history.was_primary, history.was_promoted_by_hasys)
 
 
 def _candidate_node_of(node: pb.GroupNode) -> model.Candidate:

@@ -1,0 +1,124 @@
+"""Choose the replica from which a group starts after a restore.
+
+A backup cannot tell which replica is the newest, because the group may have moved since. The replicas themselves can.
+A replica is chosen automatically only when every node of the group has reported, since a node that is down may have
+newer data than all the others. Otherwise the group is blocked, and its status offers the command that starts it.
+
+The replicas of directories are compared in :mod:`hasys.placement.directory_replica_eligibility`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.coded_messages import msg
+from hasys.model.database_replica_record import UNKNOWN_SYSTEM, DatabaseHistory, ReplicaRecord
+from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.placement import directory_replica_eligibility
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import condition_of
+
+
+def reconcile(builder: DecisionBuilder, name: str) -> None:
+    """Record the primary of each restored database whose replicas prove which one is the newest."""
+    group = builder.groups[name]
+    chosen = {
+        resource: record.force_primary(node)
+        for resource, record in _undecided_databases(group).items()
+        if (node := _find_proven_newest(group, resource))
+    }
+    if chosen:
+        builder.set_group_record(name, replace(group.record, copies={**group.record.copies, **chosen}))
+
+
+def _undecided_databases(group: Group) -> Mapping[str, ReplicaRecord]:
+    return {
+        name: record for name, record in group.record.copies.items() if name in group.replicas and record.is_undecided
+    }
+
+
+def _usable_histories(group: Group, resource: str) -> dict[str, DatabaseHistory]:
+    """Return the reports of the nodes that have data of this database."""
+    system, replicas = group.record.copies[resource].system, group.replicas[resource]
+    reports = {node: replicas[node].history for node in group.nodes_by_priority if node in replicas}
+    return {
+        node: history
+        for node, history in reports.items()
+        if history is not None and history.system and system in (UNKNOWN_SYSTEM, history.system)
+    }
+
+
+def _find_proven_newest(group: Group, resource: str) -> str:
+    """Return the node whose replica has every acknowledged commit, or "" if the reports do not prove that of any.
+
+    Each promotion by hasys uses a higher timeline than all earlier ones, so the primary of the highest timeline was the
+    last primary. The timeline of data that was opened without hasys cannot be compared with that of another primary.
+    """
+    histories = _usable_histories(group, resource)
+    if len(histories) < len(group.candidates) or len({history.system for history in histories.values()}) != 1:
+        return ""
+    highest = max(history.timeline for history in histories.values())
+    primaries = {node: history for node, history in histories.items() if history.was_primary}
+    newest = [node for node, history in primaries.items() if history.timeline == highest]
+    is_comparable = len(primaries) == 1 or all(history.was_promoted_by_hasys for history in primaries.values())
+    return newest[0] if len(newest) == 1 and is_comparable else ""
+
+
+def offer_forced_start(group: Group, view: ClusterView) -> str:
+    """Return a suffix for the reason of a group that a restore has left blocked, or "" for any other group.
+
+    It names the command that starts the group from the newest replica that is available.
+    """
+    databases = _undecided_databases(group)
+    lacks_in_sync_set = group.has_directories and not group.record.directories.members
+    if not databases and not (lacks_in_sync_set and group.assignment.epoch >= RECOVERY_JUMP):
+        return ""
+    histories = [_usable_histories(group, resource) for resource in databases]
+    ready = [
+        node for node in group.nodes_by_priority if node in view.nodes and condition_of(view.nodes[node], view).is_ready
+    ]
+    usable = [
+        node
+        for node in ready
+        if all(node in reports for reports in histories) and (not group.has_directories or _has_files(group, node))
+    ]
+    if not usable:
+        return ""
+
+    def rank(node: str) -> tuple[object, ...]:
+        replica = group.directory_replicas.get(node)
+        metadata = replica.metadata if replica is not None else None
+        return (
+            [(reports[node].timeline, reports[node].was_primary) for reports in histories],
+            not directory_replica_eligibility.is_inconsistent(node, group),
+            (metadata.copies.generation, metadata.copies.writer == node) if metadata is not None else (0, False),
+        )
+
+    node = max(usable, key=rank)
+    mixture = " --accept-mixture" if directory_replica_eligibility.is_inconsistent(node, group) else ""
+    command = f"hasys failover {group.name} --force --accept-loss{mixture} --to {node}"
+    if absent := [other for other in group.nodes_by_priority if other not in ready]:
+        return "; " + msg(
+            "placement.restore_awaits_nodes",
+            "{names} may have newer data, so run 'hasys restore --rejoin' there; to start without that data, run "
+            "'{command}'",
+            names=", ".join(absent),
+            command=command,
+        )
+    if any(other not in group.replicas[resource] for resource in databases for other in ready) or (
+        group.has_directories and any(other not in group.directory_replicas for other in ready)
+    ):
+        return ""  # A node that has just started reports within seconds.
+    return "; " + msg(
+        "placement.restore_needs_choice",
+        "hasys cannot prove which replica is the newest; to start from the one on {node}, run '{command}'",
+        node=node,
+        command=command,
+    )
+
+
+def _has_files(group: Group, node: str) -> bool:
+    replica = group.directory_replicas.get(node)
+    return replica is not None and bool(replica.incarnation) and (replica.has_files or replica.metadata is not None)
