@@ -102,6 +102,7 @@ nav:
           - guides/troubleshooting.md
           - guides/quorum-loss.md
           - guides/disaster-recovery.md
+          - guides/rebuild-a-replica.md
           - guides/quarantine.md
       - Use the web manager:
           - guides/web-manager.md

@@ -32,10 +32,20 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     if fault is not None:
         return fault.text
     return (
-        group.outdated_data_reason(node)
+        _explain_outdated_database(node, group)
         or directory_replica_eligibility.find_obstacle(node, group, view)
         or find_unmet_precondition(node, group)
         or _explain_lost_dependency(group, view)
+    )
+
+
+def _explain_outdated_database(node: str, group: Group) -> str:
+    """Return why a database replica on this node is not in sync, with the fault if it cannot catch up by itself."""
+    if not (reason := group.outdated_data_reason(node)):
+        return ""
+    reports = (replicas[node] for _, replicas in sorted(group.replicas.items()) if node in replicas)
+    return join_texts(
+        "; ", [reason, *(report.message for report in reports if report.state == "Broken" and report.message)]
     )
 
 

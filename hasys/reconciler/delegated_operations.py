@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 import anyio
@@ -20,6 +21,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
+from hasys.model.replica_rebuild import RebuildRequest
 from hasys.reconciler.drills import DrillInconclusive
 from hasys.reconciler.hasys_process_restarter import ProcessRestarter
 from hasys.reconciler.store_client import AgentReport, set_reported_prose
@@ -62,11 +64,12 @@ class CommandExecutor:
         verify: Callable[[str], Awaitable[tuple[bool, str]]],
         drill: Callable[[Sequence[str], float], Awaitable[pb.DrillReport]],
         config_file: Path | None = None,
+        rebuild: Callable[[RebuildRequest], Awaitable[None]] | None = None,
     ) -> None:
         """Create the executor.
 
         ``verify`` compares all replicas of a group's directories and returns whether they are identical, with a report.
-        ``drill`` drills groups with a timeout in seconds.
+        ``drill`` drills groups with a timeout in seconds. ``rebuild`` rebuilds replicas on this node.
         """
         self._node = node
         self._cgroup = cgroup
@@ -76,6 +79,7 @@ class CommandExecutor:
         self._restarter = restarter
         self._verify = verify
         self._drill = drill
+        self._rebuild = rebuild
         self._environment = {CONFIG_VARIABLE: str(config_file)} if config_file else {}
         self._started: set[str] = set()
         self._limiter = anyio.CapacityLimiter(MAX_CONCURRENT)
@@ -149,6 +153,8 @@ class CommandExecutor:
             return await self._run_replica_verification(spec)
         if drilled_groups(spec):
             return await self._run_drill(spec)
+        if spec.type == pb.OperationSpec.Run and self._rebuild and (request := RebuildRequest.parse(spec.command)):
+            return await _run_rebuild(partial(self._rebuild, request), spec)
         if spec.type == pb.OperationSpec.Run:
             return await self._run_command(name, spec)
         log.warning("%s is restarting the %s", spec.actor, spec.role)
@@ -225,6 +231,20 @@ class CommandExecutor:
             except HasysError as e:
                 log.info("cannot report a result yet: %s", e)
                 await anyio.sleep(REPORT_RETRY_SECONDS)
+
+
+async def _run_rebuild(rebuild: Callable[[], Awaitable[None]], spec: pb.OperationSpec) -> pb.RunResult:
+    """Rebuild replicas inside the agent, which alone controls their processes."""
+    log.warning("%s runs %s", spec.actor, list(spec.command))
+    with anyio.move_on_after(spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS):
+        try:
+            await rebuild()
+        except HasysError as e:
+            return _build_result(str(e), exited=True, exit_code=1)
+        return _build_result(msg("replica_rebuild.finished", "rebuilt"), exited=True)
+    return _build_result(
+        msg("replica_rebuild.continues", "the rebuild has not finished yet; 'hasys status' shows its progress")
+    )
 
 
 def _build_result(outcome: str, *, exited: bool = False, exit_code: int = 0, output: str = "") -> pb.RunResult:

@@ -57,6 +57,7 @@ from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.interfaces import CompositeReplicaManager
 from hasys.reconciler.replicas.postgresql import PostgresReplicaManager, make_replica_factory
+from hasys.reconciler.replicas.rebuild import rebuild_replicas
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby_readiness import StandbyReadiness
@@ -202,6 +203,7 @@ class Agent:
             ProcessRestarter(config.run_dir),
             *command_handlers,
             config.path,
+            rebuild=lambda request: rebuild_replicas(request, config.name, self._databases, self._directories),
         )
         on_reboot_failure = partial(self._report_node_failure, "NodeNotRebooted")
         self.reboot_handler = RebootHandler(

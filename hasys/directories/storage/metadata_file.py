@@ -11,6 +11,7 @@ import fcntl
 import os
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from struct import Struct
 from zlib import crc32
 
@@ -78,6 +79,17 @@ class MetadataFile:
     def close(self) -> None:
         """Close the file, which releases the lock on the replica."""
         os.close(self._fd)
+
+
+def read_stored_metadata(metadata_dir: Path) -> ReplicaMetadata | None:
+    """Return the metadata of a stopped replica, or None if it is missing or damaged. Raises ``OSError``."""
+    try:
+        with (metadata_dir / _NAME).open("rb") as file:
+            if os.fstat(file.fileno()).st_size < 2 * _SLOT_BYTES:
+                return None
+            return max((_read_slot(file.fileno(), slot) for slot in (0, 1)), key=lambda result: result[0])[1]
+    except (FileNotFoundError, dataclass_json.DecodeError):
+        return None
 
 
 def _write_slot(fd: int, data: bytes, offset: int) -> None:

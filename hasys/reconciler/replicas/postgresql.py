@@ -10,7 +10,7 @@ from __future__ import annotations
 import hmac
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 import anyio
@@ -20,7 +20,9 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.kinds import Ref
 from hasys.lease.wire import parse_secret
 from hasys.model.coded_messages import msg
+from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.errors import HasysError, Refused
+from hasys.model.replica_rebuild import no_other_primary_message, with_rebuild_advice
 from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.in_memory_object_cache import ObjectCache
@@ -114,6 +116,15 @@ def derive_replication_password(secret: Path, group: str, name: str) -> str:
     return hmac.digest(key, f"hasys copies 1\0{group}/{name}".encode(), "sha256").hex()
 
 
+@dataclass(slots=True)
+class _RebuildRequest:
+    """The progress of one ``hasys replica rebuild``."""
+
+    ended: anyio.Event = field(default_factory=anyio.Event)
+    is_cloned: bool = False
+    error: str = ""
+
+
 class ManagedReplica(ReplicaRecordClient):
     """One PostgreSQL replica together with its replica record.
 
@@ -138,6 +149,11 @@ class ManagedReplica(ReplicaRecordClient):
         self._scope = anyio.CancelScope()
         self._idle = anyio.Event()
         self._idle.set()
+        self._attempt = anyio.CancelScope()
+        """The scope of the follower task's current attempt. Cancelling it starts the next attempt at once."""
+        self._rebuild: _RebuildRequest | None = None
+        self._history: DatabaseHistory | None = None
+        """What the files say about the replica's past. It is read only while the record names no primary."""
 
     @property
     def cgroup(self) -> Path:
@@ -168,33 +184,78 @@ class ManagedReplica(ReplicaRecordClient):
         if self._idle.is_set():
             self._idle, self._scope = anyio.Event(), anyio.CancelScope()
             self._context.tasks.start_soon(self._follow_primary, self._scope, self._idle)
+        elif self.record.is_undecided and self._history is None and self._rebuild is None:
+            self._attempt.cancel()  # The task began with the record from before a restore.
 
     async def _follow_primary(self, scope: anyio.CancelScope, done: anyio.Event) -> None:
         try:
             with scope:
                 while True:
-                    try:
-                        await (await self.get_replica()).run_standby(self.record_store(0), self._primary_to_follow)
-                    except HasysError as e:
-                        self._report_status(ReplicaStatus(ReplicaState.BROKEN, str(e)))
-                    except Exception as e:  # Do not affect the other groups on this node.
-                        log.exception(
-                            "%s of %s: unexpected error while following the primary", self.ref, self.ref.group
-                        )
-                        self._report_status(
-                            ReplicaStatus(
-                                ReplicaState.BROKEN,
-                                msg(
-                                    "agent.internal_error",
-                                    "internal error: {type}: {output}",
-                                    type=type(e).__name__,
-                                    output=e,
-                                ),
-                            )
-                        )
-                    await anyio.sleep(BROKEN_RETRY_SECONDS)
+                    with anyio.CancelScope() as self._attempt:
+                        await self._try_to_follow()
+                        await anyio.sleep(BROKEN_RETRY_SECONDS)
         finally:
+            self._history = None
+            if self._rebuild is not None:
+                self._end_rebuild(msg("replica_rebuild.interrupted", "the group moved to this node or was removed"))
             done.set()
+
+    async def _try_to_follow(self) -> None:
+        """Follow the primary until the replica is broken, and report why it is."""
+        try:
+            if self.record.is_undecided:
+                self._history = DatabaseHistory()  # Data that cannot be read is reported as missing.
+            replica = await self.get_replica()
+            if self._rebuild is not None:
+                await self._run_rebuild(replica)
+            if self.record.is_undecided:
+                self._history = await replica.read_history()
+                self._report_status(replica.status)
+            await replica.run_standby(self.record_store(0), self._primary_to_follow)
+        except HasysError as e:
+            error = str(e)
+        except Exception as e:  # Do not affect the other groups on this node.
+            log.exception("%s of %s: unexpected error while following the primary", self.ref, self.ref.group)
+            error = msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e)
+        else:
+            return
+        self._report_status(ReplicaStatus(ReplicaState.BROKEN, error))
+        if self._rebuild is not None:
+            self._end_rebuild(error)
+
+    # ------------------------------------------------------------ rebuild
+    async def rebuild(self) -> None:
+        """Quarantine the replica's data, clone the primary, and return once the replica streams. Raises ``Refused``.
+
+        The follower task does the work, so that it continues if the caller is cancelled and ends if the group moves
+        here.
+        """
+        if self._idle.is_set() or self._primary_to_follow() is None:
+            raise Refused(no_other_primary_message(self.ref.group, self._context.node))
+        if self._rebuild is None:
+            self._rebuild = _RebuildRequest()
+            self._attempt.cancel()
+        request = self._rebuild
+        await request.ended.wait()
+        if request.error:
+            raise Refused(request.error)
+
+    async def _run_rebuild(self, replica: PostgresReplica) -> None:
+        assert self._rebuild is not None
+        try:
+            if (primary := self._primary_to_follow()) is None:
+                raise Refused(no_other_primary_message(self.ref.group, self._context.node))
+            await replica.rebuild(self.record_store(0), primary)
+        except HasysError as e:
+            self._end_rebuild(str(e))
+        else:
+            self._rebuild.is_cloned = True
+
+    def _end_rebuild(self, error: str) -> None:
+        assert self._rebuild is not None
+        self._rebuild.error = error
+        self._rebuild.ended.set()
+        self._rebuild = None
 
     async def stop_following(self) -> None:
         """Stop the follower task but leave the server running.
@@ -265,11 +326,21 @@ class ManagedReplica(ReplicaRecordClient):
     def _on_change(self) -> None:
         if self._replica is not None:
             self._report_status(self._replica.status)
+            is_streaming = self._replica.status.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC)
+            if is_streaming and self._rebuild is not None and self._rebuild.is_cloned:
+                self._end_rebuild("")
         self.on_change()
 
     def _report_status(self, replica_status: ReplicaStatus) -> None:
         status = pb.CopyStatus(state=replica_status.state.value)
-        set_reported_prose(status, message=replica_status.message)
+        message = replica_status.message
+        if replica_status.state is ReplicaState.BROKEN and not self._idle.is_set() and self._primary_to_follow():
+            message = with_rebuild_advice(message, self.ref.group, self._context.node)
+        set_reported_prose(status, message=message)
+        if not self.record.is_undecided:
+            self._history = None
+        elif self._history is not None:
+            status.history.CopyFrom(pb.DatabaseHistory(**asdict(self._history)))
         self._context.reporter.set_replica_status(self.ref, status)
 
     def _on_event(self, reason: str, cause: str) -> None:
@@ -304,6 +375,10 @@ class PostgresReplicaManager:
         """Return the status of a resource's replica, or None if this node has none."""
         replica = self._replicas.get(Ref("PostgreSQL", group, name))
         return None if replica is None else replica.status
+
+    def replicas_of(self, group: str) -> list[ManagedReplica]:
+        """Return this node's replicas of the databases of a group."""
+        return [replica for ref, replica in sorted(self._replicas.items()) if ref.group == group]
 
     def get_or_create_replica(self, resource: pb.PostgreSQL) -> ManagedReplica:
         """Return the replica of a resource, creating it if necessary."""

@@ -16,6 +16,7 @@ from enum import StrEnum
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
+from hasys.model.database_replica_record import DatabaseHistory
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import copy_file, write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -213,6 +214,26 @@ def parse_history(history: str) -> dict[int, int]:
     """Parse a timeline history file into the position at which each earlier timeline ended."""
     rows = (line.split("\t") for line in history.splitlines() if line.strip() and not line.startswith("#"))
     return {int(row[0]): parse_lsn(row[1]) for row in rows if len(row) > 1}
+
+
+def read_history(cluster: PostgresCluster) -> DatabaseHistory:
+    """Return what the files say about the replica's past. The result is empty if the data cannot be started."""
+    control, marker = read_control(cluster), read_marker(cluster)
+    if control is None or is_rebuild_incomplete(cluster, marker) or not (cluster.data / "pg_wal").is_dir():
+        return DatabaseHistory()
+    # The control file records a new timeline only at a checkpoint, but a standby fetches its history file at once.
+    fetched = [
+        timeline
+        for timeline, file in history_files(cluster).items()
+        if PLACEHOLDER_REASON not in file.read_text("utf-8", "replace")
+    ]
+    is_marked = marker.note is ReplicaMarkerKind.PRIMARY
+    written = max(control.timeline, control.min_recovery_timeline, marker.line if is_marked else 0)
+    was_primary = control.was_primary or (is_marked and written == marker.line and max(fetched, default=0) <= written)
+    timeline = written if was_primary else max([written, *fetched])
+    return DatabaseHistory(
+        control.system_id, timeline, was_primary, was_primary and is_marked and written == marker.line
+    )
 
 
 def reserve_timelines(cluster: PostgresCluster, after: int, below: int) -> None:

@@ -10,6 +10,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.model.coded_messages import concat, msg
+from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.errors import HasysError
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
@@ -20,6 +21,7 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, Repl
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.promotion import PrimaryRole
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
+from hasys.resources.postgresql.rebuild import rebuild_replica
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
@@ -42,8 +44,8 @@ class PostgresReplica:
     """This node's replica of one database.
 
     The object lives as long as the agent, and adopts a server that an earlier agent started. The caller runs at most
-    one of :meth:`run_standby`, :meth:`run_primary` and :meth:`stop` at a time. Cancelling one of them leaves the server
-    running.
+    one of :meth:`run_standby`, :meth:`run_primary`, :meth:`rebuild` and :meth:`stop` at a time. Cancelling one of them
+    leaves the server running.
     """
 
     def __init__(
@@ -108,6 +110,17 @@ class PostgresReplica:
         except PermanentError as e:
             self._context.set_state(ReplicaState.BROKEN, str(e))
             raise
+
+    async def read_history(self) -> DatabaseHistory:
+        """Return what the files say about this replica's past. Raises ``HasysError``."""
+        try:
+            return await self._context.cluster.threads.run(control_data.read_history, self._context.cluster)
+        except (OSError, SubprocessError) as e:
+            raise TemporaryError(concat(self._context.cluster.data, ": ", e)) from None
+
+    async def rebuild(self, store: ReplicaRecordStore, primary: Peer) -> None:
+        """Quarantine this replica's data and clone ``primary``. See :func:`.rebuild.rebuild_replica`."""
+        await rebuild_replica(self._context, store, primary)
 
     async def run_primary(
         self,

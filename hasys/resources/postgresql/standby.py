@@ -73,6 +73,31 @@ from (select 1) as one left join pg_stat_wal_receiver r on r.status = 'streaming
 """
 
 
+async def check_compatible(context: ReplicaContext, peer: Peer, primary: UpstreamState) -> None:
+    """Raise ``PermanentError`` if this node cannot run a replica of the primary, whatever its data."""
+    if primary.version != context.cluster.version:
+        raise PermanentError(
+            msg(
+                "postgresql.major_version_mismatch",
+                "PostgreSQL {version} cannot replicate from PostgreSQL {primary_version} on {node}; use "
+                "the same major version on all nodes",
+                version=context.cluster.version,
+                primary_version=primary.version,
+                node=peer.name,
+            )
+        )
+    if missing := await context.cluster.threads.run(find_missing_locale, primary.locales):
+        raise PermanentError(
+            msg(
+                "postgresql.locale_missing",
+                "the databases on {node} use locale {locale}, which this node lacks, so clients could not "
+                "connect here; install it ('dpkg-reconfigure locales' on Debian)",
+                node=peer.name,
+                locale=missing,
+            )
+        )
+
+
 class StandbyRole:
     """The standby role of one replica, which runs until cancelled."""
 
@@ -175,27 +200,7 @@ class StandbyRole:
                 raise
             await self._start_standby_server(peer)  # A plain standby may be needed before the primary is back.
             return
-        if primary.version != context.cluster.version:
-            raise PermanentError(
-                msg(
-                    "postgresql.major_version_mismatch",
-                    "PostgreSQL {version} cannot replicate from PostgreSQL {primary_version} on {node}; use "
-                    "the same major version on all nodes",
-                    version=context.cluster.version,
-                    primary_version=primary.version,
-                    node=peer.name,
-                )
-            )
-        if missing := await context.cluster.threads.run(find_missing_locale, primary.locales):
-            raise PermanentError(
-                msg(
-                    "postgresql.locale_missing",
-                    "the databases on {node} use locale {locale}, which this node lacks, so clients could not "
-                    "connect here; install it ('dpkg-reconfigure locales' on Debian)",
-                    node=peer.name,
-                    locale=missing,
-                )
-            )
+        await check_compatible(context, peer, primary)
         if control is not None and not await context.cluster.threads.run(
             self._shares_history_with_primary, control, marker, peer, primary
         ):
@@ -289,8 +294,7 @@ class StandbyRole:
             raise PermanentError(
                 msg(
                     "postgresql.unrelated_data",
-                    "{path} is not a replica of the cluster on {node} and contains {user_object}; move the "
-                    "directory elsewhere if it is not needed",
+                    "{path} is not a replica of the cluster on {node} and contains {user_object}",
                     path=cluster.data,
                     node=peer.name,
                     user_object=user_object,

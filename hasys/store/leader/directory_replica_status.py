@@ -16,6 +16,7 @@ from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.in_sync_set import RESYNCING
+from hasys.model.replica_rebuild import with_rebuild_advice
 from hasys.model.timing import format_seconds
 from hasys.placement.node_conditions import condition_of
 from hasys.v1 import api_pb2 as api
@@ -67,6 +68,8 @@ def replica_views(
             replica.state, why = "Behind" if record.members else "Unknown", _NODE_LOST if lost else ""
         elif report.state == "Broken" or (modified and not report.directory.notes.joining):
             replica.state, why = "Broken", get_prose(report, "message")
+            if primary is not None and primary.state == "Writing":
+                why = with_rebuild_advice(why, group.metadata.name, node)
         elif not record.members:
             replica.state = "Unknown"
         else:

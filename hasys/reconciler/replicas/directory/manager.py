@@ -11,6 +11,7 @@ from hasys.directories.replication_listener import ReplicationListener
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
+from hasys.reconciler.replicas.directory.rebuild import rebuild_replica
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaStatus
@@ -104,6 +105,15 @@ class DirectoryReplicaManager:
                 )
             )
         return await worker.verify_replicas()
+
+    def has_replica(self, group: str) -> bool:
+        """Return whether this node keeps a replica of the group's directories."""
+        return group in self._workers
+
+    async def rebuild_replica(self, group: str) -> None:
+        """Resync a secondary replica from the start, and return when it is complete. Raises ``HasysError``."""
+        worker = self._workers[group]
+        await rebuild_replica(self._context, worker, lambda: self._workers.get(group) is worker)
 
     def freeze_replica(self, group: str) -> AbstractAsyncContextManager[float]:
         """Return a context that freezes the replica of a group. See :meth:`WorkerSupervisor.freeze_replica`."""

@@ -228,6 +228,7 @@ class WorkerSupervisor:
         self._write_ordered = False
         self._is_restarting = False
         """Whether the worker is stopping so that its successor can load a different set of directories."""
+        self._is_held_stopped = False
         self._end_reason = ""
         """The reason why the worker is no longer the primary, or ""."""
         self._liveness = LivenessProbe()
@@ -275,6 +276,8 @@ class WorkerSupervisor:
     def ensure_running(self) -> None:
         """Start supervising the worker if necessary, and send it any changed settings."""
         self._requests.reconcile(self.state)
+        if self._is_held_stopped:
+            return
         if self._idle.is_set():
             self._idle, self._scope = anyio.Event(), anyio.CancelScope()
             self._context.tasks.start_soon(self._supervise, self._scope, self._idle)
@@ -286,6 +289,23 @@ class WorkerSupervisor:
         if self._scope is not None:
             self._scope.cancel()
         await self._idle.wait()
+
+    @property
+    def is_secondary(self) -> bool:
+        """Whether the worker is supervised and has not been asked to be the primary."""
+        return not self._epoch and not self._idle.is_set()
+
+    @asynccontextmanager
+    async def hold_stopped(self) -> AsyncIterator[None]:
+        """Kill the worker of a secondary replica, and start none during the block. The caller restarts it."""
+        self._is_held_stopped = True
+        try:
+            await self.suspend_supervision()
+            await self._kill_worker()
+            self.error = ""
+            yield
+        finally:
+            self._is_held_stopped = False
 
     async def remove(self) -> None:
         """Stop the worker because this node no longer keeps a replica. The files remain."""

@@ -1,0 +1,71 @@
+"""The ``hasys replica`` commands, which repair the replicas of databases and directories."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.name_completion import GROUP, NODE
+from hasys.cli.output_translation import echo, translate
+from hasys.model.coded_messages import msg
+from hasys.workflows.replica_rebuild import KINDS, RebuildPlan, plan_rebuild, run_rebuild
+
+
+@click.group("replica")
+def replica() -> None:
+    """Repair the replicas of PostgreSQL databases and replicated directories."""
+
+
+@replica.command()
+@click.argument("group", type=GROUP)
+@click.argument("node", type=NODE)
+@click.option("--resource", "resources", multiple=True, metavar="NAME",
+              help="A database or directory to rebuild. Default: the broken ones, or else all.")  # fmt: skip
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--timeout", type=DurationParam(), default="1h", show_default=True, metavar="DURATION",
+              help="How long to wait, at most 1h. The rebuild continues after that.")  # fmt: skip
+@context_option
+def rebuild(group: str, node: str, resources: Sequence[str], yes: bool, timeout: float) -> None:
+    """Rebuild the replica of GROUP on NODE from the Active (administrators only).
+
+    A PostgreSQL replica is copied to the quarantine of NODE and then cloned. Directories are compared in full, and each
+    file that differs is quarantined and replaced. The group keeps running, but NODE cannot take it over until the
+    rebuild ends. The command is refused unless the group runs on another node.
+    """
+
+    async def fetch_plan(cluster: ClusterClient) -> RebuildPlan:
+        objects = [obj for kind in KINDS for obj in (await cluster.list(kind)).objects]
+        return plan_rebuild(objects, group, node, resources)
+
+    plan = run_with_client(fetch_plan)
+    names = ", ".join(plan.resources)
+    if not yes:
+        question = msg(
+            "cli_replica.confirm",
+            "Replace the replica of {names} on {node} with the data on {source}? The old data goes to the quarantine.",
+            names=names,
+            node=node,
+            source=plan.source,
+        )
+        click.confirm(translate(question, err=True), abort=True, err=True)
+    echo(
+        msg(
+            "cli_replica.started",
+            "rebuilding {names} on {node} from {source}",
+            names=names,
+            node=node,
+            source=plan.source,
+        )
+    )
+    run_with_client(lambda cluster: run_rebuild(cluster, plan, timeout))
+    echo(
+        msg(
+            "cli_replica.rebuilt",
+            "the replica of {group} on {node} is rebuilt; 'hasys quarantine list' on {node} shows its old data",
+            group=group,
+            node=node,
+        )
+    )

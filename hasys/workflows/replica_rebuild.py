@@ -1,0 +1,137 @@
+"""Plan and run the rebuild of a group's replicas on one node."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.prose_fields import get_prose
+from hasys.model import cluster_level
+from hasys.model.coded_messages import msg
+from hasys.model.errors import NotFound, Refused, TimedOut
+from hasys.model.replica_rebuild import RebuildRequest, no_other_primary_message
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+KINDS = ("Cluster", "Node", "Group", "PostgreSQL", "ReplicatedDirectory", "ReplicatedVolume")
+"""The kinds of the objects that a plan needs."""
+Replicated = pb.PostgreSQL | pb.ReplicatedDirectory
+
+
+@dataclass(frozen=True, slots=True)
+class RebuildPlan:
+    """A rebuild that has passed the checks of the client. The node checks again before it changes anything."""
+
+    request: RebuildRequest
+    node: str
+    source: str
+    """The node that runs the group, from which the data is copied."""
+    resources: tuple[str, ...]
+
+
+def plan_rebuild(objects: Sequence[pb.Object], group_name: str, node: str, names: Sequence[str]) -> RebuildPlan:
+    """Choose the replicas to rebuild: those in ``names``, or else the broken ones, or else all of the group.
+
+    Raises ``NotFound``, or ``Refused`` if the replica on ``node`` may be the only good one.
+    """
+    level = max(obj.cluster.status.level for obj in objects if obj.HasField("cluster"))
+    if level < cluster_level.ROUTINE_OPERATIONS:
+        feature = msg("feature.replica_rebuild", "rebuilding a replica")
+        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.ROUTINE_OPERATIONS))
+    group = next((o.group for o in objects if o.HasField("group") and o.group.metadata.name == group_name), None)
+    if group is None:
+        raise NotFound(msg("replica_rebuild.no_group", "group {group} not found; see 'hasys status'", group=group_name))
+    nodes = [candidate.name for candidate in group.spec.nodes]
+    if node not in nodes:
+        raise Refused(
+            msg(
+                "placement.node_not_in_group",
+                "{node} is not a node of {group}; its nodes are {names}",
+                node=node,
+                group=group_name,
+                names=", ".join(nodes),
+            )
+        )
+    chosen = _choose_resources(objects, group_name, node, names)
+    source = group.status.assignment.node
+    if source == node:
+        raise Refused(
+            msg(
+                "replica_rebuild.node_is_active",
+                "{node} runs {group}, so its replica is the primary; to rebuild it, "
+                "first run 'hasys switchover {group}'",
+                node=node,
+                group=group_name,
+            )
+        )
+    states = {obj.node.metadata.name: obj.node.status.state for obj in objects if obj.HasField("node")}
+    if states.get(source, "Lost") == "Lost" or any(_state_of(r, source) not in ("Primary", "Writing") for r in chosen):
+        raise Refused(no_other_primary_message(group_name, node))
+    if states.get(node) == "Lost":
+        raise Refused(msg("replica_rebuild.node_lost", "{node} is Lost; start it first", node=node))
+    databases = tuple(resource.metadata.name for resource in chosen if isinstance(resource, pb.PostgreSQL))
+    request = RebuildRequest(group_name, databases, directories=len(databases) < len(chosen))
+    return RebuildPlan(request, node, source, tuple(resource.metadata.name for resource in chosen))
+
+
+def _choose_resources(objects: Sequence[pb.Object], group: str, node: str, names: Sequence[str]) -> list[Replicated]:
+    databases = [obj.postgresql for obj in objects if obj.postgresql.metadata.group == group]
+    directories = [obj.replicated_directory for obj in objects if obj.replicated_directory.metadata.group == group]
+    volumes = [obj.replicated_volume.metadata.name for obj in objects if obj.replicated_volume.metadata.group == group]
+    resources: list[Replicated] = [*databases, *directories]
+    unknown = [name for name in names if all(resource.metadata.name != name for resource in resources)]
+    if volumes and (not resources or set(unknown) & set(volumes)):
+        raise Refused(
+            msg(
+                "replica_rebuild.volume",
+                "{name} is a DRBD volume; 'hasys volume status' shows its state and the command that repairs it",
+                name=volumes[0],
+            )
+        )
+    if not resources:
+        raise Refused(
+            msg("replica_rebuild.nothing_replicated", "{group} has no replicated database or directory", group=group)
+        )
+    if unknown:
+        raise NotFound(
+            msg(
+                "replica_rebuild.unknown_resource",
+                "{group} has no replicated database or directory {name}; it has {names}",
+                group=group,
+                name=unknown[0],
+                names=", ".join(resource.metadata.name for resource in resources),
+            )
+        )
+    chosen = [r for r in resources if (r.metadata.name in names if names else _state_of(r, node) == "Broken")]
+    if any(isinstance(resource, pb.ReplicatedDirectory) for resource in chosen):  # They form one replica.
+        return [*(resource for resource in chosen if isinstance(resource, pb.PostgreSQL)), *directories]
+    return chosen or resources
+
+
+def _state_of(resource: Replicated, node: str) -> str:
+    return resource.status.copies[node].state if node in resource.status.copies else ""
+
+
+async def run_rebuild(cluster: Client, plan: RebuildPlan, timeout: float) -> None:
+    """Have the node rebuild its replicas, and wait until they are complete. Raises ``Refused`` or ``TimedOut``."""
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=plan.node, command=plan.request.to_command())
+    spec.timeout.FromMilliseconds(round(timeout * 1000))
+    status = (await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)).status
+    if status.state == "Succeeded":
+        return
+    reason = get_prose(status.run, "outcome") or get_prose(status, "message")
+    if not status.run.exited:
+        raise TimedOut(reason)
+    raise Refused(
+        msg(
+            "replica_rebuild.failed",
+            "cannot rebuild the replica of {group} on {node}: {reason}",
+            group=plan.request.group,
+            node=plan.node,
+            reason=reason,
+        )
+    )

@@ -1,0 +1,79 @@
+"""Test which replicas ``hasys replica rebuild`` chooses, and that it refuses one that may be the only good one."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.model.cluster_level import ROUTINE_OPERATIONS
+from hasys.model.errors import HasysError
+from hasys.model.replica_rebuild import RebuildRequest
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.replica_rebuild import plan_rebuild
+from tests.support.messages import pattern
+
+
+def cluster_objects(
+    *, active: str = "n1", lost: str = "", broken: str = "", primary: str = "Primary", level: int = ROUTINE_OPERATIONS
+) -> list[pb.Object]:
+    """Return a group ``shop`` with the database ``db`` and two directories, and a group ``disk`` with a volume."""
+    objects = [pb.Object(cluster=pb.Cluster(status=pb.ClusterStatus(level=level)))]
+    for name in ("n1", "n2"):
+        objects.append(obj := pb.Object())
+        obj.node.metadata.name, obj.node.status.state = name, "Lost" if name == lost else "Ready"
+    for name in ("shop", "disk", "web"):
+        objects.append(obj := pb.Object())
+        obj.group.metadata.name, obj.group.status.assignment.node = name, active
+        obj.group.spec.nodes.extend([pb.GroupNode(name="n1"), pb.GroupNode(name="n2")])
+    for name in ("db", "files", "config"):
+        objects.append(obj := pb.Object())
+        resource = obj.postgresql if name == "db" else obj.replicated_directory
+        resource.metadata.name, resource.metadata.group = name, "shop"
+        resource.status.copies["n1"].state = primary if name == "db" else "Writing"
+        resource.status.copies["n2"].state = "Broken" if name == broken else "InStep"
+    objects.append(obj := pb.Object())
+    obj.replicated_volume.metadata.name, obj.replicated_volume.metadata.group = "volume", "disk"
+    return objects
+
+
+@pytest.mark.parametrize(
+    ("broken", "names", "expected"),
+    [
+        ("", (), RebuildRequest("shop", ("db",), directories=True)),
+        ("db", (), RebuildRequest("shop", ("db",))),
+        ("files", (), RebuildRequest("shop", directories=True)),
+        ("db", ("config",), RebuildRequest("shop", directories=True)),
+    ],
+)
+def test_named_or_broken_replicas_are_chosen(broken: str, names: tuple[str, ...], expected: RebuildRequest) -> None:
+    plan = plan_rebuild(cluster_objects(broken=broken), "shop", "n2", names)
+    assert (plan.request, plan.source) == (expected, "n1")
+    assert RebuildRequest.parse(plan.request.to_command()) == expected
+
+
+@pytest.mark.parametrize(
+    ("objects", "group", "node", "code"),
+    [
+        (cluster_objects(), "shop", "n1", "replica_rebuild.node_is_active"),
+        (cluster_objects(active=""), "shop", "n2", "replica_rebuild.no_other_primary"),
+        (cluster_objects(lost="n1"), "shop", "n2", "replica_rebuild.no_other_primary"),
+        (cluster_objects(primary="Crashed"), "shop", "n2", "replica_rebuild.no_other_primary"),
+        (cluster_objects(lost="n2"), "shop", "n2", "replica_rebuild.node_lost"),
+        (cluster_objects(), "shop", "n3", "placement.node_not_in_group"),
+        (cluster_objects(), "shpo", "n2", "replica_rebuild.no_group"),
+        (cluster_objects(), "disk", "n2", "replica_rebuild.volume"),
+        (cluster_objects(), "web", "n2", "replica_rebuild.nothing_replicated"),
+        (cluster_objects(level=ROUTINE_OPERATIONS - 1), "shop", "n2", "feature.replica_rebuild"),
+    ],
+)
+def test_rebuild_is_refused(objects: list[pb.Object], group: str, node: str, code: str) -> None:
+    with pytest.raises(HasysError, match=pattern(code)):
+        plan_rebuild(objects, group, node, ())
+
+
+def test_mistyped_resource_does_not_rebuild_the_others() -> None:
+    with pytest.raises(HasysError, match=pattern("replica_rebuild.unknown_resource", name="bd")):
+        plan_rebuild(cluster_objects(), "shop", "n2", ["bd"])
+
+
+def test_command_that_a_user_typed_is_not_a_request() -> None:
+    assert RebuildRequest.parse(["hasys", "replica", "rebuild", "shop", "n2", "--yes"]) is None
