@@ -245,6 +245,12 @@ COMMANDS = {
         msg("help_summary.volume", "Create, grow, repair and remove replicated volumes."),
         _DATA,
     ),
+    "replica": LazyCommand(
+        "hasys.cli.commands.replica",
+        "replica",
+        msg("help_summary.replica", "Rebuild a broken replica of a database or a directory."),
+        _DATA,
+    ),
     "quarantine": LazyCommand(
         "hasys.cli.commands.quarantine",
         "quarantine",
@@ -254,13 +260,13 @@ COMMANDS = {
     "backup": LazyCommand(
         "hasys.cli.commands.backup",
         "backup",
-        msg("help_summary.backup", "Back up the cluster's store to a file."),
+        msg("help_summary.backup", "Back up the cluster's state and keys to a file."),
         _DATA,
     ),
     "restore": LazyCommand(
-        "hasys.cli.commands.backup",
+        "hasys.cli.commands.restore",
         "restore",
-        msg("help_summary.restore", "Restore the cluster's store from a backup."),
+        msg("help_summary.restore", "Restore the cluster from a backup."),
         _DATA,
     ),
     "retry": LazyCommand(

@@ -8,7 +8,7 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.config import Member
+from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
@@ -35,11 +35,16 @@ class NewMember:
 
 
 def create_member_dir(
-    new: NewMember, membership: api.ListMembersResponse, cluster_dir: Path, cluster_name: str
+    new: NewMember,
+    membership: api.ListMembersResponse,
+    cluster_dir: Path,
+    cluster_name: str,
+    template: NodeConfig | None = None,
 ) -> Path:
     """Write the new member's directory atomically and return its path.
 
-    The settings of the cluster are taken from the members in ``cluster_dir``. Raises ``ConfigRefused``.
+    The settings of the cluster are taken from ``template``, or else from the members in ``cluster_dir``. Raises
+    ``ConfigRefused``.
     """
     authority = CertificateAuthority.load(new.ca_dir)
     if authority.organization != f"hasys:{membership.cluster_id}":
@@ -66,7 +71,7 @@ def create_member_dir(
         ) from None
     others = [member_from_proto(view.name, view) for view in membership.members if view.name != new.member.name]
     config_files = sorted(cluster_dir.glob("*/node.yaml"))
-    local_config = next(iter(load_local_members(config_files)), None)
+    local_config = template or next(iter(load_local_members(config_files)), None)
     plan = ClusterPlan(cluster_name, membership.cluster_id, (*others, new.member), "default")
     if local_config is not None:
         plan = dataclasses.replace(

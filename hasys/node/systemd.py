@@ -47,6 +47,12 @@ def stop_and_disable(unit: str, parts: Sequence[str], timeout: float) -> None:
     _systemctl("stop", *parts)
 
 
+def stop(unit: str, parts: Sequence[str], timeout: float) -> None:
+    """Stop a unit gracefully within ``timeout`` seconds, and then its ``parts``. The unit stays enabled."""
+    _systemctl("stop", unit, timeout=timeout)
+    _systemctl("stop", *parts)
+
+
 def reload() -> None:
     """Make systemd reload its units after files were written or removed. Raises ``Refused``."""
     _systemctl("daemon-reload")

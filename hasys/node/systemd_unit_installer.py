@@ -149,6 +149,20 @@ def remove_service(config: NodeConfig, on_progress: ProgressCallback, unit_dir: 
     on_progress(msg("install.node_removed", "stopped and removed {unit}", unit=node_unit_name(config)))
 
 
+def is_service_installed(config: NodeConfig) -> bool:
+    """Return whether this machine has the units of the node."""
+    return (UNIT_DIR / node_unit_name(config)).exists()
+
+
+def stop_service(config: NodeConfig) -> None:
+    """Stop the node and all its processes if systemd runs them. Raises ``Refused`` or ``TimedOut``."""
+    if systemd.is_running() and is_service_installed(config):
+        role_units = [unit for unit in _role_unit_names(config) if (UNIT_DIR / unit).exists()]
+        common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
+        timeout = HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout + systemd.TIMEOUT_SECONDS
+        systemd.stop(node_unit_name(config), role_units, timeout)
+
+
 def remove_drop_ins(config: NodeConfig) -> None:
     """Remove the overrides that ``systemctl edit`` created for the units of a node that has left permanently."""
     for unit in (node_unit_name(config), *_role_unit_names(config)):

@@ -23,7 +23,9 @@ from hasys.api.schema.kinds import ref_of, unwrap
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.database_replica_record import UNKNOWN_SYSTEM
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.store.log.file_format import SnapshotFile
@@ -85,17 +87,10 @@ def restore(config: NodeConfig, backup: Backup) -> tuple[str, ...]:
     Raises ``Refused`` or ``OSError``.
     """
     state = prepare_restored_state(backup, config)
-    check_all_stopped(store_members(state, config), config.name)
+    check_all_stopped(store_members(state, config), config)
     directory = LogDirectory(config.data_dir)
     try:
-        if not directory.try_lock():
-            raise Refused(
-                msg(
-                    "backup_restore.data_dir_in_use",
-                    "{path} is in use; stop hasys on this node first",
-                    path=config.data_dir,
-                )
-            )
+        lock_data_directory(directory, config)
         for name in (JOURNAL_FILE, SNAPSHOT_FILE, MARKERS_FILE):
             if directory.read(name) is not None:
                 raise Refused(
@@ -112,19 +107,30 @@ def restore(config: NodeConfig, backup: Backup) -> tuple[str, ...]:
         directory.close()
 
 
-def prepare_restored_state(backup: Backup, config: NodeConfig) -> store_pb2.Snapshot:
-    """Return the backup's state with its log index and epochs advanced beyond any value that was in use.
-
-    Raises ``Refused`` if no store could start from it.
-    """
-    if not config.me.is_voter:
+def lock_data_directory(directory: LogDirectory, config: NodeConfig) -> None:
+    """Lock a member's data directory. Raises ``Refused`` while its store is running."""
+    if not directory.try_lock():
         raise Refused(
             msg(
-                "backup_restore.observer",
-                "{node} is an observer and has no store; restore on a voter or the witness",
-                node=config.name,
+                "backup_restore.data_dir_in_use",
+                "{path} is in use; stop hasys on this node first",
+                path=config.data_dir,
             )
         )
+
+
+def parse_state(backup: Backup) -> store_pb2.Snapshot:
+    """Return the cluster state in a backup. Raises ``Refused`` if it is unreadable."""
+    try:
+        return store_pb2.Snapshot.FromString(backup.data)
+    except DecodeError as e:
+        raise Refused(
+            msg("backup_file.state_unreadable", "cannot read the state in the backup: {error}", error=e)
+        ) from None
+
+
+def check_same_cluster(backup: Backup, config: NodeConfig) -> None:
+    """Raise ``Refused`` unless the backup was taken from this member's cluster."""
     if backup.header.cluster_id != config.cluster_id:
         raise Refused(
             msg(
@@ -134,9 +140,26 @@ def prepare_restored_state(backup: Backup, config: NodeConfig) -> store_pb2.Snap
                 cluster_id=backup.header.cluster_id,
             )
         )
+
+
+def prepare_restored_state(backup: Backup, config: NodeConfig, steps: int = 1) -> store_pb2.Snapshot:
+    """Return the backup's state with its log index and epochs advanced beyond any value that was in use.
+
+    ``steps`` is the number of cluster generations to advance by. Raises ``Refused`` if no store could start from the
+    state.
+    """
+    if not config.me.is_voter:
+        raise Refused(
+            msg(
+                "backup_restore.observer",
+                "{node} is an observer and has no store; restore on a voter or the witness",
+                node=config.name,
+            )
+        )
+    check_same_cluster(backup, config)
+    state = parse_state(backup)
     try:
-        state = store_pb2.Snapshot.FromString(backup.data)
-        if not backup.header.held:  # nothing was written after a held state
+        for _ in range(0 if backup.header.held else steps):  # nothing was written after a held state
             advance_generation(state, msg("backup_restore.cause", "restored from a backup"), outdated=True)
         ClusterStateMachine().restore(state.index, state.SerializeToString())
         Membership(store_members(state, config)).encode()
@@ -172,6 +195,8 @@ def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool,
     retained = [obj for obj in state.objects if not outdated or not obj.HasField("manager")]
     del state.objects[:]
     state.objects.extend(retained)
+    if outdated:
+        _forget_database_replicas(state)
     volumes = {ref_of(obj)[1:] for obj in state.objects if obj.HasField("replicated_volume")}
     for obj in state.objects:
         if not obj.HasField("event") and not obj.HasField("operation"):  # or watchers would assume no change
@@ -203,9 +228,23 @@ def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool,
             obj.node.status.ClearField("fence_boot_id")
 
 
-def check_all_stopped(members: Iterable[Member], local: str) -> None:
+def _forget_database_replicas(state: store_pb2.Snapshot) -> None:
+    """Drop the outdated reports of PostgreSQL replicas, and keep any node from starting a database that had no record.
+
+    Such a database may have run since the backup, so its first start must not go to an arbitrary replica.
+    """
+    level = max((obj.cluster.status.level for obj in state.objects if obj.HasField("cluster")), default=0)
+    groups = {obj.group.metadata.name: obj.group for obj in state.objects if obj.HasField("group")}
+    for database in (obj.postgresql for obj in state.objects if obj.HasField("postgresql")):
+        database.status.ClearField("copies")
+        if level >= cluster_level.ROUTINE_OPERATIONS and database.metadata.group in groups:
+            record = groups[database.metadata.group].status.copies[database.metadata.name]
+            record.system = record.system or UNKNOWN_SYSTEM
+
+
+def check_all_stopped(members: Iterable[Member], config: NodeConfig) -> None:
     """Raise ``Refused`` while the store of another member is running."""
-    running = _find_running_member(members, local)
+    running = _find_running_member(members, config.name)
     if running:
         raise Refused(
             msg(
@@ -213,6 +252,12 @@ def check_all_stopped(members: Iterable[Member], local: str) -> None:
                 "{names} is still running; stop hasys on every member first, because a restore starts a new "
                 "cluster generation",
                 names=running,
+            )
+            + msg(
+                "backup_restore.stop_command",
+                " (on {node}: systemctl stop hasys-{cluster}-{node})",
+                node=running,
+                cluster=config.cluster,
             )
         )
 
@@ -239,15 +284,20 @@ def store_members(state: store_pb2.Snapshot, config: NodeConfig | None = None) -
     return stores if config is None else (config.me, *stores)
 
 
-def _write_journal(config: NodeConfig, backup: Backup, state: store_pb2.Snapshot, directory: LogDirectory) -> None:
+def build_first_snapshot(config: NodeConfig, backup: Backup, state: store_pb2.Snapshot, steps: int = 1) -> SnapshotFile:
+    """Return the snapshot with which the restored log begins. This member is its only voter."""
     members = store_members(state, config)
     learners = frozenset(m.name for m in members if m.is_voter and m.name != config.name)
-    membership = Membership(members, learners, secrets.randbits(63) | 1, backup.header.number + 1)
-    term = backup.header.term + RECOVERY_JUMP
+    membership = Membership(members, learners, secrets.randbits(63) | 1, backup.header.number + steps)
     data = pack_snapshot(membership, state.SerializeToString(deterministic=True))
+    return SnapshotFile(state.index, backup.header.term + steps * RECOVERY_JUMP, data)
+
+
+def _write_journal(config: NodeConfig, backup: Backup, state: store_pb2.Snapshot, directory: LogDirectory) -> None:
+    snapshot = build_first_snapshot(config, backup, state)
     journal = Journal(directory, secrets.randbits(64), voting=True)
-    journal.set_term_and_vote(term, "")
-    journal.install_snapshot(SnapshotFile(state.index, term, data))
+    journal.set_term_and_vote(snapshot.term, "")
+    journal.install_snapshot(snapshot)
     job = journal.take_disk_job()
     assert job is not None
     job.run()

@@ -1,35 +1,38 @@
-"""The ``hasys backup`` and ``hasys restore`` commands."""
+"""The ``hasys backup`` command."""
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from hasys.cli import cluster_connection
-from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.output_translation import echo
-from hasys.config.node_yaml_parser import load
-from hasys.model.coded_messages import msg
+from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
+from hasys.cli.output_translation import echo, warn
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
+from hasys.node.backup_keys import KeyCollection, collect_keys
 from hasys.util.files import replace_file
 from hasys.v1.api_pb2 import BackupHeader
 
 
 @click.command()
 @click.argument("file", type=click.Path(path_type=Path))
+@click.option("--no-keys", is_flag=True, help="Leave out the CA and this machine's keys and settings.")
 @context_option
-def backup(file: Path) -> None:
-    """Write a snapshot of the cluster's store to FILE.
+def backup(file: Path, no_keys: bool) -> None:
+    """Back up the cluster's state, its CA and this machine's keys to FILE.
 
-    The file contains every object, including secrets in manifests. Keep it in a safe place.
+    The file contains everything that 'hasys restore' needs, even on a new machine. It does not contain the data of your
+    services. Anyone who can read it can administer the cluster, so keep it in a safe place.
     """
     header, data = asyncio.run(_download_backup())
     from hasys.store.backup_restore import Backup, encode_backup
 
+    keys = KeyCollection() if no_keys else collect_keys(current_cluster_dir(), header.cluster_id)
+    header.files.extend(keys.files)
     _write_file(file, encode_backup(Backup(header, data)))
     echo(
         msg(
@@ -41,6 +44,33 @@ def backup(file: Path) -> None:
             count=len(data),
         )
     )
+    _describe_contents(keys)
+    if not no_keys and not keys.has_ca:
+        warn(
+            msg(
+                "cli_backup.no_ca",
+                "warning: the backup lacks the CA, so it cannot restore a cluster that has lost all its machines; run "
+                "the command as root on a server that has the CA",
+            )
+        )
+
+
+def _describe_contents(keys: KeyCollection) -> None:
+    """Say what the file contains. This goes to stderr, because scripts read the one line on stdout."""
+    parts = [msg("cli_backup.part_state", "the cluster state")]
+    if keys.has_ca:
+        parts.append(msg("cli_backup.part_ca", "the CA"))
+    if keys.members:
+        parts.append(msg("cli_backup.part_keys", "the keys and settings of {names}", names=", ".join(keys.members)))
+    echo(msg("cli_backup.included", "included: {parts}", parts=join_texts(", ", parts)), err=True)
+    echo(
+        msg("cli_backup.not_included", "not included: the data of your services, the quarantine, the web manager"),
+        err=True,
+    )
+    if keys.files:
+        echo(msg("cli_backup.private", "the file contains private keys; protect it like a root password"), err=True)
+    for warning in keys.warnings:
+        warn(warning)
 
 
 async def _download_backup() -> tuple[BackupHeader, bytes]:
@@ -63,64 +93,3 @@ def _write_file(file: Path, content: bytes) -> None:
         replace_file(file, content)
     except OSError as e:
         raise Refused(f"{file}: {e.strerror}") from None
-
-
-@click.command()
-@click.argument("files", nargs=-1, required=True, metavar="FILE...", type=click.Path(path_type=Path))
-@click.option("--config", "path", required=True, type=click.Path(path_type=Path), metavar="NODE.YAML",
-              help="The node.yaml of the member to restore. Its data directory must be empty.")  # fmt: skip
-def restore(files: Sequence[Path], path: Path) -> None:
-    """Restore the cluster's store from a backup.
-
-    Run this command on one stopped member whose data directory is empty. Every other member must be stopped and then
-    started with an empty data directory; it copies the restored log and votes again. Changes made after the backup are
-    lost. If etcd holds the state, the backup is restored into an empty etcd namespace, and you then start every member.
-
-    After 'hasys store hold', pass the files of all members. The newest one is used, so nothing is lost.
-    """
-    from hasys.store.backup_restore import decode_backup, list_web_managers
-    from hasys.store.backup_restore import restore as fill
-    from hasys.store.migration_backup import select_newest
-
-    config = load(path)
-    try:
-        snapshot = select_newest([decode_backup(file.read_bytes()) for file in files])
-        others = () if config.etcd is not None else fill(config, snapshot)
-        if config.etcd is not None:
-            from hasys.store.etcd.state_import import restore as fill_etcd
-
-            fill_etcd(config, snapshot)
-    except OSError as e:
-        raise Refused(f"{e.filename or path}: {e.strerror}") from None
-    header = snapshot.header
-    destination = f"etcd, {config.etcd.space}" if config.etcd is not None else config.data_dir
-    echo(
-        msg(
-            "cli_restore.restored",
-            "{destination}: restored cluster {cluster} at version {version}",
-            destination=destination,
-            cluster=header.cluster,
-            version=header.resource_version,
-        )
-    )
-    if config.etcd is None:
-        echo(msg("cli_restore.start_first", "start {node} first; it becomes the leader on its own", node=config.name))
-    else:
-        echo(msg("cli_restore.start_all", "start hasys on every member"))
-    if others:
-        echo(
-            msg(
-                "cli_restore.start_others",
-                "then, on {names}: move the data directory away (keep it, because it holds the quarantine) and start "
-                "hasys; each member votes once it has caught up",
-                names=", ".join(others),
-            )
-        )
-    if not header.held and (managers := list_web_managers(snapshot)):
-        echo(
-            msg(
-                "cli_restore.reenroll_managers",
-                "finally, re-enroll the web managers that should have access: hasys manager invite {names}",
-                names="|".join(managers),
-            )
-        )

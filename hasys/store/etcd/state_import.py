@@ -85,7 +85,7 @@ def restore(config: NodeConfig, backup: Backup) -> None:
     assert config.etcd is not None, "node.yaml must configure etcd"
     state = prepare_restored_state(backup, config)
     members = store_members(state, config)
-    check_all_stopped(members, config.name)
+    check_all_stopped(members, config)
     asyncio.run(_restore_into_empty_etcd(config.etcd, state, backup.header.term + RECOVERY_JUMP, Membership(members)))
 
 

@@ -144,7 +144,7 @@ def _startup_info(directory: LogDirectory) -> StartupInfo:
         return StartupInfo()
     return StartupInfo(
         Membership.decode(encoded).with_all_non_voting(),
-        join_reason=msg("site_takeover.site_yielded", "its site yielded to another site"),
+        join_reason=msg("site_takeover.log_given_up", "it gave up its log for that of a later cluster generation"),
     )
 
 

@@ -1,4 +1,4 @@
-"""Follow the guides that change the members of a cluster, and that restore it from a backup."""
+"""Follow the guides that change the members of a cluster."""
 
 from __future__ import annotations
 
@@ -10,9 +10,7 @@ import pytest
 
 from tests.e2e.install.bare_machine import CommandResult
 from tests.e2e.manual.administration import (
-    ORDERS,
     WEB,
-    create_orders,
     create_page,
     reinstall,
     run,
@@ -139,44 +137,3 @@ def change_address(servers: Servers, page: Reader) -> None:
     run(servers, "n1", "sed -i s/192.0.2.12/192.0.2.25/ /etc/hasys/shop/client/client.yaml")
     run(servers, "n4", "hasys switchover web --to n4")
     servers.wait_page(WEB, "Hello from n4")
-
-
-@pytest.mark.page("guides/backup.md")
-def test_backup(servers: Servers, page: Reader) -> None:
-    servers.create_cluster(["postgresql"])
-    servers.create_web()
-    create_orders(servers)
-    page.run_through("tar -C")
-    run(servers, "n1", "hasys delete group web")
-
-    page.run_through("w# systemctl start")
-    wait_voting(servers, "n1", "n2", "w")
-    start_database_and_check_services(servers)
-    page.run_rest()
-
-    reinstall(servers, "n1", "n2", "w")
-    run(servers, "n1", "tar -C /etc/hasys -xzf shop-keys.tar.gz")
-    Reader(servers, "guides/backup.md").run_only("hasys restore")
-    run(servers, "n1", "hasys install --config /etc/hasys/shop/n1/node.yaml --start")
-    tokens = run(servers, "n1", "hasys invite n2 w")
-    for name in ("n2", "w"):
-        run(servers, name, tokens.partition(f"on {name}:")[2].splitlines()[0])
-    wait_voting(servers, "n1", "n2", "w")
-    start_database_and_check_services(servers)
-
-    run(servers, "n1", "scp -q shop-keys.tar.gz 192.0.2.12:")
-    run(servers, "n2", "tar -C /etc/hasys -xzf shop-keys.tar.gz shop/ca")
-    reinstall(servers, "n1")
-    wait_state(servers, "n1", "Lost", "n2")
-    run(servers, "n1", run(servers, "n2", "hasys invite n1").partition("on n1:")[2].splitlines()[0])
-    wait_voting(servers, "n1", "n2", "w")
-    servers.wait_redundant("web")
-
-
-def start_database_and_check_services(servers: Servers) -> None:
-    servers.wait_redundant("web")
-    servers.wait_page(WEB, "Hello")
-    run(servers, "n1", "hasys status")
-    run(servers, "n1", "hasys failover db --force --accept-loss --to n1")
-    assert servers.wait_success("n1", ORDERS).split() == ["keyboard"]
-    servers.wait_redundant("db")

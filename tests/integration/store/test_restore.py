@@ -13,6 +13,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.config import NodeConfig
+from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
@@ -24,8 +25,11 @@ from hasys.store.backup_restore import (
     prepare_restored_state,
     restore,
 )
+from hasys.store.log.file_operations import LogDirectory
+from hasys.store.log_replacement import read_local_log, replace_log
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.record_conversion import replica_record_of
+from hasys.store.sites.generations import replay_log
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -149,3 +153,40 @@ def test_unusable_backup_with_valid_checksum_is_refused_and_writes_nothing(confi
     with pytest.raises(Refused, match=pattern(code)):
         restore(config, decode_backup(encode_backup(backup)))
     assert not config.data_dir.exists() or not list(config.data_dir.iterdir())
+
+
+def test_second_restore_of_one_backup_passes_the_counters_of_the_first(config: NodeConfig) -> None:
+    def restore_and_read_counters() -> tuple[int, ...]:
+        replace_log(config, make_backup(config))
+        machine, journal, members = replay_log(LogDirectory(config.data_dir), config)
+        group = machine.group("web")
+        assert group is not None
+        database = group.status.copies["db"]
+        return journal.term, group.status.assignment.epoch, database.generation, members.current.generation
+
+    first, second = restore_and_read_counters(), restore_and_read_counters()
+    assert all(later > earlier for earlier, later in zip(first, second, strict=True))
+    assert len(list(config.data_dir.glob("journal.before-restore-*"))) == 1
+
+
+def test_damaged_log_and_ownership_tokens_are_archived(config: NodeConfig) -> None:
+    config.data_dir.mkdir()
+    (config.data_dir / "journal").write_bytes(b"damaged")
+    config.ownership_tokens_path.write_bytes(b"token")
+    replace_log(config, make_backup(config))
+    assert read_local_log(config).groups == ("web",)
+    assert not config.ownership_tokens_path.exists()
+    assert {file.read_bytes() for file in config.data_dir.glob("*.before-restore-*")} == {b"damaged", b"token"}
+
+
+def test_database_that_first_ran_after_the_backup_does_not_start_on_any_replica(config: NodeConfig) -> None:
+    backup = make_backup(config)
+    state = store_pb2.Snapshot.FromString(backup.data)
+    next(obj.cluster for obj in state.objects if obj.HasField("cluster")).status.level = ROUTINE_OPERATIONS
+    database = state.objects.add().postgresql
+    database.metadata.name, database.metadata.group = "new", "web"
+    database.status.copies["n2"].history.timeline = 1
+    restored = prepare_restored_state(Backup(backup.header, state.SerializeToString()), config)
+    group = next(obj.group for obj in restored.objects if obj.HasField("group"))
+    assert not replica_record_of(group.status.copies["new"]).can_serve("n2")
+    assert not restored.objects[-1].postgresql.status.copies, "the report is as old as the backup"

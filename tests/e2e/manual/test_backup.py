@@ -1,0 +1,165 @@
+"""Follow the guides to backups and to rebuilding a replica, with a database and a directory that have data."""
+
+import pytest
+
+from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.servers import Servers
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+FILES = "/srv/files"
+DATA = "/var/lib/postgresql/15/main"
+LOCAL_PSQL = "cd / && runuser -u postgres -- psql -At -v ON_ERROR_STOP=1"
+CLIENT_PSQL = "PGPASSWORD=secret PGCONNECT_TIMEOUT=5 psql -h 192.0.2.120 -U app shop -At -c"
+FILES_MANIFEST = f"""\
+apiVersion: hasys/v1
+kind: Group
+metadata: {{name: files}}
+spec: {{nodes: [{{name: n1, priority: 2}}, {{name: n2, priority: 1}}]}}
+---
+apiVersion: hasys/v1
+kind: ReplicatedDirectory
+metadata: {{name: data, group: files}}
+spec: {{path: {FILES}, firstCopy: n1}}
+"""
+
+
+def _create_groups(servers: Servers) -> None:
+    """Create the groups ``db`` and ``files`` on n1. Both contain the order ``keyboard``."""
+    servers.boot("n1", "n2", software=["postgresql"], native_directories=["/srv"])
+    servers.create_cluster()
+    n1 = servers["n1"]
+    n1.run(f"{LOCAL_PSQL} -c \"create user app password 'secret'\" -c 'create database shop owner app'")
+    n1.run(f"{LOCAL_PSQL} shop -c 'set role app' -c 'create table orders (item text)'")
+    for name in ("n1", "n2"):
+        servers[name].run(f"mkdir -p {FILES}")
+    servers.write("n1", "files.yaml", FILES_MANIFEST)
+    n1.run("hasys apply -f /root/files.yaml --wait")
+    servers.create_database()
+    _order(servers, "keyboard", "n1")
+
+
+def _order(servers: Servers, item: str, machine: str) -> None:
+    """Store an order in the database and in the directory, whose Active is ``machine``."""
+    servers[machine].run(f"{CLIENT_PSQL} \"insert into orders values ('{item}')\"")
+    servers[machine].run(f"echo {item} >{FILES}/{item} && sync {FILES}/{item} {FILES}")
+
+
+def _expect_orders(servers: Servers, machine: str, *items: str) -> None:
+    assert servers.wait_success(machine, f"{CLIENT_PSQL} 'select item from orders order by item'").split() == [*items]
+    assert servers[machine].run(f"cat {FILES}/*").output.split() == [*items]
+
+
+def _wait_redundant(servers: Servers, machine: str = "n1") -> None:
+    for group in ("db", "files"):
+        servers.wait_redundant(group, machine)
+
+
+def _wait_status(servers: Servers, machine: str, text: str) -> None:
+    servers.wait_success(machine, f'hasys status -o json | grep -F "{text}"')
+
+
+def _make_n1_outdated(servers: Servers, item: str) -> None:
+    """Store an order on n2 while n1 is off."""
+    servers["n1"].power_off()
+    servers.wait_success("n2", f"{CLIENT_PSQL} 'select 1' && grep ' {FILES} fuse' /proc/mounts")
+    _order(servers, item, "n2")
+
+
+@pytest.mark.page("guides/backup.md", "Back up the cluster", "Restore the cluster state", "Check the result")
+def test_restore_starts_from_the_newest_replica(servers: Servers, page: Reader) -> None:
+    _create_groups(servers)
+    _wait_redundant(servers)
+    page.run_through("hasys backup")
+    assert servers["n1"].run("stat -c %a /root/shop.backup").output.strip() == "600"
+
+    # The backup names n1 as the primary. n1 then misses an order, and never learns of it before the restore.
+    servers["n1"].run("systemctl disable hasys-shop-n1 && sync")
+    _make_n1_outdated(servers, "mouse")
+    servers["n1"].power_on()
+    page.run_through("hasys restore shop.backup")
+    _wait_status(servers, "n1", "n2 may have newer data")
+    page.run_through("w# hasys restore --rejoin")
+    _wait_redundant(servers)
+    page.run_rest()
+    _expect_orders(servers, "n1", "keyboard", "mouse")
+    assert "nothing to do" in servers["n2"].run("hasys restore --rejoin").output
+
+    # The same file again, after the groups were deleted by mistake.
+    servers["n1"].run("hasys switchover db && hasys delete group db && hasys delete group files")
+    servers.follow("guides/backup.md", "Restore the cluster state")
+    _wait_redundant(servers)
+    _expect_orders(servers, "n2", "keyboard", "mouse")
+
+
+@pytest.mark.page("guides/backup.md", "Restore while a server is down", "Restore the CA")
+def test_restore_without_the_first_server_and_on_new_machines(servers: Servers, page: Reader) -> None:
+    _create_groups(servers)
+    _wait_redundant(servers)
+    n1, n2, w = servers["n1"], servers["n2"], servers["w"]
+    n1.run("cd /root && hasys backup shop.backup && scp -q shop.backup 192.0.2.12:")
+    n2.run("systemctl stop hasys-shop-n2")
+    n2.run("systemctl disable hasys-shop-n2")
+    servers.type("n2", "reboot")  # The replicas would keep following n1 without the agent.
+    _order(servers, "cable", "n1")
+    n1.power_off()
+    w.run("systemctl stop hasys-shop-w")
+
+    n2.run("rm -rf /etc/hasys/shop/ca")
+    page.run_only("--ca-only")
+    assert servers.type("n2", "hasys restore shop.backup", "y").status == 0
+    w.run("hasys restore --rejoin")
+    _wait_status(servers, "n2", "hasys failover db --force --accept-loss --to n2")
+    _wait_status(servers, "n2", "hasys failover files --force --accept-loss --to n2")
+    page.run_rest()
+    n2.run("hasys failover files --force --accept-loss --to n2")
+    _order(servers, "mouse", "n2")
+
+    n1.power_on()
+    print(n2.run("hasys status; hasys member list").output)
+    n1.run("hasys restore --rejoin")
+    _wait_redundant(servers, "n2")
+    _expect_orders(servers, "n1", "keyboard", "mouse")
+    servers.wait_success("n1", "hasys quarantine list | grep db/ && hasys quarantine list | grep files/")
+
+    # Every member loses its keys and its log, and n2 is restored from the backup of n1.
+    for name in ("n1", "n2", "w"):
+        servers[name].run(f"systemctl stop hasys-shop-{name} 'hasys-shop-{name}-*'")
+        servers[name].run("rm -r /etc/hasys/shop /etc/systemd/system/hasys-* /etc/systemd/system/*/hasys-*")
+    for name in ("n1", "n2", "w"):
+        servers.type(name, "reboot")
+    print(n2.run("hasys restore /root/shop.backup --yes").output)
+    tokens = n2.run("hasys invite n1 w").output
+    for name in ("n1", "w"):
+        servers[name].run(tokens.partition(f"on {name}:")[2].splitlines()[0])
+    _wait_redundant(servers, "n2")
+    _expect_orders(servers, "n1", "keyboard", "mouse")
+
+
+@pytest.mark.page("guides/rebuild-a-replica.md")
+def test_rebuild(servers: Servers, page: Reader) -> None:
+    servers.boot("n1", "n2", software=["postgresql"], native_directories=["/srv"])
+    servers.create_cluster()
+    n1, n2 = servers["n1"], servers["n2"]
+    n1.run(f"{LOCAL_PSQL} -c \"create user app password 'secret'\" -c 'create database shop owner app'")
+    n1.run(f"{LOCAL_PSQL} shop -c 'set role app' -c \"create table orders as select 'keyboard' as item\"")
+    n2.run(f"{LOCAL_PSQL} -c \"create table notes as select 'only on n2' as note\"")
+    Reader(servers, "tutorial/first-database.md").run_only("hasys new postgresql")
+    _wait_status(servers, "n1", "hasys replica rebuild db n2")
+    refused = n1.run("hasys replica rebuild db n1 --yes", check=False)
+    assert (refused.status, "is the primary" in refused.output) == (1, True)
+    page.run_rest()
+    servers.wait_redundant("db")
+
+    as_postgres, bin_dir = "runuser -u postgres --", "/usr/lib/postgresql/15/bin"
+    note = n2.run(
+        f"cd {DATA}.quarantine/* && {as_postgres} {bin_dir}/pg_ctl -s -D data -l data/server.log start"
+        f" && {as_postgres} psql -At -h /tmp -p 55432 -c 'select note from notes'"
+        f" && {as_postgres} {bin_dir}/pg_ctl -s -D data stop"
+    )
+    assert "only on n2" in note.output
+
+    n1.run("hasys replica rebuild db n2 --yes")  # The synchronous standby, which the primary must first release.
+    servers.wait_redundant("db")
+    n1.run("hasys switchover db --to n2")
+    assert n1.run(f"{CLIENT_PSQL} 'select item from orders'").output.split() == ["keyboard"]

@@ -1,0 +1,68 @@
+"""Test ``hasys backup`` and ``hasys restore`` with real stores, without moving any directory by hand."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hasys.model.errors import Refused
+from hasys.node.backup_keys import unpack_keys
+from hasys.store.backup_restore import decode_backup
+from hasys.v1.api_pb2 import BackupFile
+from tests.support.cli.fixtures import Run
+from tests.support.cli.groups import apply_group, group_names
+from tests.support.cli.real_cluster import RealCluster
+from tests.support.messages import has_message, pattern
+
+
+@pytest.fixture
+def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
+    real_cluster = RealCluster(hasys, tmp_path / "c")
+    real_cluster.init()
+    yield real_cluster
+    real_cluster.close()
+
+
+@pytest.mark.slow
+def test_one_file_restores_the_state_and_lost_keys(cluster: RealCluster, tmp_path: Path) -> None:
+    apply_group(cluster, "kept")
+    file, bare, home = tmp_path / "shop.backup", tmp_path / "bare.backup", cluster.directory
+    cluster.run_ok("backup", file)
+    cluster.run_ok("backup", bare, "--no-keys")
+    names = {entry.path for entry in decode_backup(file.read_bytes()).header.files}
+    assert {"ca/ca.key", "ca/lease.secret", "client/client.key", "n1/node.yaml", "n1/node.key"} <= names
+    assert b"PRIVATE KEY" not in bare.read_bytes()
+    apply_group(cluster, "lost")
+    restore = ("restore", "--home", home, "--yes", "--node")
+    rejoin = {name: ("restore", "--rejoin", "--config", home / name / "node.yaml") for name in ("n2", "w")}
+    assert has_message(cluster.run_refused(*restore, "n1", file), "backup_restore.member_running")
+    assert has_message(cluster.run_ok(*rejoin["w"]), "restore.already_rejoined")
+
+    cluster.kill("n1", "n2", "w")
+    for name in ("ca", "client", "n1"):
+        shutil.rmtree(home / name)
+    (record := home / "n2" / "data" / "quarantine" / "entry.json").parent.mkdir(exist_ok=True)
+    record.write_text("{}")
+    assert has_message(cluster.run_refused(*restore, "n1", bare), "restore.keys_missing", node="n1")
+    assert has_message(cluster.run_ok(*restore, "n1", file), "cli_restore.next_rejoin", names="n2, w")
+    assert (home / "ca" / "ca.key").stat().st_mode & 0o777 == 0o600
+    cluster.start(["n1"])
+    cluster.wait_until(lambda: cluster.states().get("n1") == "Leader", "the restored member leads alone")
+    for name in ("n2", "w"):
+        cluster.run_ok(*rejoin[name])
+    cluster.start(["n2", "w"])
+    cluster.wait_until_voter("n2")
+    cluster.wait_until_voter("w")
+    assert group_names(cluster) == {"kept"}
+    assert record.exists()
+    assert list(record.parents[1].glob("journal.before-restore-*"))
+
+
+@pytest.mark.parametrize("path", ["/x", "../x", "ca/..", "n1/data/journal", "ca"])
+def test_file_of_a_backup_cannot_leave_the_cluster_directory(tmp_path: Path, path: str) -> None:
+    with pytest.raises(Refused, match=pattern("backup_keys.invalid_path")):
+        unpack_keys([BackupFile(path=path)], tmp_path)
+    assert not list(tmp_path.iterdir())
