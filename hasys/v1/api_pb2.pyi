@@ -3604,6 +3604,7 @@ class BackupHeader(_message.Message):
     TIME_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
     HELD_FIELD_NUMBER: _builtins.int
+    FILES_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     cluster_id: _builtins.str
     resource_version: _builtins.int
@@ -3616,6 +3617,10 @@ class BackupHeader(_message.Message):
     """The source of a log that was read while its store was held: a member, or etcd."""
     @_builtins.property
     def time(self) -> _timestamp_pb2.Timestamp: ...
+    @_builtins.property
+    def files(self) -> _containers.RepeatedCompositeFieldContainer[Global___BackupFile]:
+        """The keys and settings that `hasys backup` adds from its own machine. A server never sends any."""
+
     def __init__(
         self,
         *,
@@ -3627,11 +3632,41 @@ class BackupHeader(_message.Message):
         time: _timestamp_pb2.Timestamp | None = ...,
         number: _builtins.int = ...,
         held: _builtins.str = ...,
+        files: _abc.Iterable[Global___BackupFile] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "cluster_id", b"cluster_id", "held", b"held", "number", b"number", "resource_version", b"resource_version", "size", b"size", "term", b"term", "time", b"time"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "cluster_id", b"cluster_id", "files", b"files", "held", b"held", "number", b"number", "resource_version", b"resource_version", "size", b"size", "term", b"term", "time", b"time"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BackupHeader: _TypeAlias = BackupHeader  # noqa: Y015
+
+@_typing.final
+class BackupFile(_message.Message):
+    """Holds one file of the cluster directory in a backup file."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PATH_FIELD_NUMBER: _builtins.int
+    CONTENT_FIELD_NUMBER: _builtins.int
+    MODE_FIELD_NUMBER: _builtins.int
+    path: _builtins.str
+    """The path below the cluster directory, such as "ca/ca.key"."""
+    content: _builtins.bytes
+    mode: _builtins.int
+    """The permission bits."""
+    def __init__(
+        self,
+        *,
+        path: _builtins.str = ...,
+        content: _builtins.bytes = ...,
+        mode: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["content", b"content", "mode", b"mode", "path", b"path"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BackupFile: _TypeAlias = BackupFile  # noqa: Y015

@@ -2452,6 +2452,7 @@ class CopyStatus(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     SINCE_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
+    HISTORY_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """Stopped | Crashed | Copying | Rewinding | Starting | Following | InStep | Promoting | Primary | Broken"""
@@ -2464,6 +2465,10 @@ class CopyStatus(_message.Message):
     def directory(self) -> Global___DirectoryCopy:
         """Set for a replicated directory."""
 
+    @_builtins.property
+    def history(self) -> Global___DatabaseHistory:
+        """Set for a database after a restore, until its primary is chosen."""
+
     def __init__(
         self,
         *,
@@ -2471,15 +2476,50 @@ class CopyStatus(_message.Message):
         message: _builtins.str = ...,
         since: _timestamp_pb2.Timestamp | None = ...,
         directory: Global___DirectoryCopy | None = ...,
+        history: Global___DatabaseHistory | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "history", b"history", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "directory", b"directory", "message", b"message", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "directory", b"directory", "history", b"history", "message", b"message", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CopyStatus: _TypeAlias = CopyStatus  # noqa: Y015
+
+@_typing.final
+class DatabaseHistory(_message.Message):
+    """Holds what the files of a PostgreSQL replica say about its past."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SYSTEM_FIELD_NUMBER: _builtins.int
+    TIMELINE_FIELD_NUMBER: _builtins.int
+    WAS_PRIMARY_FIELD_NUMBER: _builtins.int
+    WAS_PROMOTED_BY_HASYS_FIELD_NUMBER: _builtins.int
+    system: _builtins.str
+    """The system identifier. Empty if the node has no usable data."""
+    timeline: _builtins.int
+    """The highest timeline that the replica has reached."""
+    was_primary: _builtins.bool
+    """The replica was writable when it last ran."""
+    was_promoted_by_hasys: _builtins.bool
+    """hasys allocated the timeline on which it last wrote."""
+    def __init__(
+        self,
+        *,
+        system: _builtins.str = ...,
+        timeline: _builtins.int = ...,
+        was_primary: _builtins.bool = ...,
+        was_promoted_by_hasys: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["system", b"system", "timeline", b"timeline", "was_primary", b"was_primary", "was_promoted_by_hasys", b"was_promoted_by_hasys"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DatabaseHistory: _TypeAlias = DatabaseHistory  # noqa: Y015
 
 @_typing.final
 class DirectoryCopy(_message.Message):
