@@ -51,7 +51,7 @@ class Directory:
     """The name of the directory's resource."""
     path: str
     exclude: tuple[str, ...] = ()
-    """The subdirectories that are not replicated."""
+    """The paths and patterns that are not replicated. See :mod:`hasys.model.directory_exclusions`."""
     hidden: bool = False
     """Whether the path looks empty on nodes where the group is not running. Otherwise it is readable there."""
     exported: bool = False

@@ -2902,7 +2902,7 @@ class ReplicatedDirectorySpec(_message.Message):
     """For two nodes with the policy alone-allowed. Both nodes write while the link is down, and the files of one side are set aside afterwards."""
     @_builtins.property
     def exclude(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Subdirectories whose files are not replicated, such as 15/main/log."""
+        """Subdirectories, files and patterns that stay local to each node, such as 15/main/log, debian.cnf or *.pid."""
 
     @_builtins.property
     def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...

@@ -64,7 +64,7 @@ class _FormatEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Format.ValueTy
     FORMAT_NETWORK: _Format.ValueType  # 35
     """A network: 10.0.0.0/24 or fd00::/64."""
     FORMAT_BELOW: _Format.ValueType  # 36
-    """The relative path of a subdirectory: 15/main/log."""
+    """A relative path or a pattern: 15/main/log, *.pid."""
     FORMAT_RATE: _Format.ValueType  # 37
     """A transfer rate: 200MB/s."""
     FORMAT_FILE: _Format.ValueType  # 38
@@ -126,7 +126,7 @@ FORMAT_POSTGRESQL: Format.ValueType  # 34
 FORMAT_NETWORK: Format.ValueType  # 35
 """A network: 10.0.0.0/24 or fd00::/64."""
 FORMAT_BELOW: Format.ValueType  # 36
-"""The relative path of a subdirectory: 15/main/log."""
+"""A relative path or a pattern: 15/main/log, *.pid."""
 FORMAT_RATE: Format.ValueType  # 37
 """A transfer rate: 200MB/s."""
 FORMAT_FILE: Format.ValueType  # 38

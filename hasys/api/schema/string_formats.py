@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from hasys.model import cgroup_path_validation
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import parse_rate
+from hasys.model.directory_exclusions import is_pattern
 from hasys.model.protected_paths import check_replicable_path
 from hasys.v1 import rules_pb2
 
@@ -207,17 +208,21 @@ def check_directory(text: str) -> str:
     return check_replicable_path(text)
 
 
-def check_relative_path(text: str) -> str:
-    """Path of a subdirectory, relative to the enclosing directory."""
-    if any(char in text for char in "*?["):
-        return msg("format.path_pattern", "{text} is a pattern: specify whole directories", text=_quote(text))
-    if _RELATIVE_PATH.fullmatch(text) and not _DOTS & set(text.split("/")):
-        return ""
-    return msg(
-        "format.relative_path",
-        "{text} is not a valid relative path: use a path such as 15/main/log, without a leading or trailing '/'",
-        text=_quote(text),
-    )
+def check_exclusion(text: str) -> str:
+    """Relative path, or pattern with the wildcards `*`, `?`, `[...]` and `**`."""
+    path = text.removeprefix("./") if is_pattern(text) else text
+    if not _RELATIVE_PATH.fullmatch(path) or _DOTS & set(path.split("/")):
+        return msg(
+            "format.exclusion",
+            "{text} is not a valid relative path or pattern: use a value such as 15/main/log or *.pid, without a "
+            "leading or trailing '/'",
+            text=_quote(text),
+        )
+    if is_pattern(text) and text.startswith("!"):
+        return msg("format.negated_pattern", "{text}: a pattern cannot be negated with '!'", text=_quote(text))
+    if not path.strip("*/"):
+        return msg("format.pattern_too_wide", "{text} would exclude every file: name the files", text=_quote(text))
+    return ""
 
 
 def check_persistent_file(text: str) -> str:
@@ -448,7 +453,7 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
     rules_pb2.FORMAT_POSTGRESQL: check_postgresql_cluster,
     rules_pb2.FORMAT_NETWORK: check_network,
     rules_pb2.FORMAT_CGROUP: check_cgroup,
-    rules_pb2.FORMAT_BELOW: check_relative_path,
+    rules_pb2.FORMAT_BELOW: check_exclusion,
     rules_pb2.FORMAT_RATE: check_byte_rate,
     rules_pb2.FORMAT_FILE: check_persistent_file,
     rules_pb2.FORMAT_MODE: check_file_mode,

@@ -1,18 +1,18 @@
-"""FUSE requests for directory entries: lookup, create, remove, rename, link and readdir."""
+"""FUSE requests for directory entries: lookup, create, remove, link and readdir."""
 
 from __future__ import annotations
 
 import errno
 import os
 import stat as modes
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from hasys.directories.fs import create_remove_rename
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
 from hasys.directories.fs.shared_fuse_handler_state import ChangeResult, RequestContext
-from hasys.directories.fs.tree import ABSENT_XATTR_BITS, ID_XATTR, RESERVED_NAMES, Node
+from hasys.directories.fs.tree import ABSENT_XATTR_BITS, DIRECTORY, ID_XATTR, RESERVED_NAMES, Node
 from hasys.directories.fuse.connection import Handler
 from hasys.directories.fuse.protocol import (
     CREATE_IN,
@@ -25,13 +25,13 @@ from hasys.directories.fuse.protocol import (
     NEGATIVE_ENTRY,
     OPEN_OUT,
     READ_IN,
-    RENAME2_IN,
     UINT64,
     Op,
     encode_dirent,
 )
-from hasys.directories.protocol.changes import Change, Created, Linked, Removed, Renamed
+from hasys.directories.protocol.changes import Change, Created, Linked, Removed
 from hasys.directories.protocol.storage_interfaces import Touched, TouchedDirectory
+from hasys.model.directory_exclusions import EXCLUDED, EXCLUDED_ROOT, child_exclusion
 
 _ALL_XATTRS_ABSENT = sum(ABSENT_XATTR_BITS.values())
 _EMPTY_ENTRY = bytes(ENTRY.size)
@@ -59,8 +59,6 @@ class NamespaceHandlers:
             Op.LINK: self.link,
             Op.UNLINK: self.remove,
             Op.RMDIR: self.remove,
-            Op.RENAME: self.rename,
-            Op.RENAME2: self.rename_with_flags,
         }
 
     # ---- lookup
@@ -215,7 +213,7 @@ class NamespaceHandlers:
         parent = self._context.node(node_id)
         replicator = self._context.replicator_for_entries(parent)
         parent_id = self._tree.get_or_assign_id(parent)
-        self._refuse_reserved_name(parent, name)
+        self._context.refuse_reserved_name(parent, name)
 
         def apply() -> ChangeResult:
             id = replicator.new_id()
@@ -245,15 +243,10 @@ class NamespaceHandlers:
                 target,
                 xattrs,
             )
-            return (change, self._context.mtime_change(parent)), self._context.entry_reply(node, stat) + reply_suffix
+            return self._entry_changes(change, parent, node), self._context.entry_reply(node, stat) + reply_suffix
 
         self._context.log_apply_and_replicate(unique, replicator, (TouchedDirectory(parent_id),), apply)
         self._cache_limiter.check()
-
-    def _refuse_reserved_name(self, parent: Node, name: bytes) -> None:
-        """Refuse a name that the mount hides. An object with that name would be unreachable, and not replicated."""
-        if name in RESERVED_NAMES and parent is self._tree.root:
-            raise OSError(errno.EPERM, "hidden")
 
     def _inherited_xattrs(self, parent: Node, node: Node) -> tuple[tuple[bytes, bytes], ...]:
         """Return the extended attributes of a new object if its directory has a default ACL."""
@@ -265,12 +258,13 @@ class NamespaceHandlers:
         """Handle LINK."""
         node, parent = self._context.node(UINT64.unpack_from(body)[0]), self._context.node(node_id)
         name = bytes(body[UINT64.size : -1])
-        self._refuse_reserved_name(parent, name)
-        if self._context.replicator_for_object(node) is not self._context.replicator_for_entries(parent):
+        self._context.refuse_reserved_name(parent, name)
+        is_local = node.inner is EXCLUDED or node.name is None
+        if is_local != (child_exclusion(parent.inner, name, is_directory=False) is EXCLUDED):
             raise OSError(errno.EXDEV, "excluded")
         id, parent_id = self._tree.get_or_assign_id(node), self._tree.get_or_assign_id(parent)
         touched: tuple[Touched, ...] = (TouchedDirectory(parent_id),)
-        if node.parent is not None:
+        if node.parent is not None and not is_local:
             touched += (TouchedDirectory(self._tree.get_or_assign_id(node.parent)),)
 
         def apply() -> ChangeResult:
@@ -278,82 +272,35 @@ class NamespaceHandlers:
             os.link(path, name, dst_dir_fd=self._tree.open(parent), follow_symlinks=True)
             self._tree.add_name(node, parent, name)
             node.lookups += 1
-            return (Linked(id, parent_id, name), self._context.mtime_change(parent)), self._context.entry_reply(
-                node, self._tree.stat(node)
-            )
+            reply = self._context.entry_reply(node, self._tree.stat(node))
+            return self._entry_changes(Linked(id, parent_id, name), parent, node), reply
 
         self._context.log_apply_and_replicate(unique, self._context.replicator_for_entries(parent), touched, apply)
 
-    # ---- removal and renaming
+    # ---- removal
 
     def remove(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle UNLINK and RMDIR. Removing the last name deletes the object."""
         parent, name = self._context.node(node_id), bytes(body[:-1])
         parent_id = self._tree.get_or_assign_id(parent)
-        if isinstance(parent.inner, dict) and name in parent.inner and not isinstance(parent.inner[name], dict):
-            raise OSError(errno.EBUSY, "excluded")
 
         def apply() -> ChangeResult:
             node, stat = self._tree.lookup(parent, name)
+            if node.inner is EXCLUDED_ROOT:
+                raise OSError(errno.EBUSY, "excluded")
             id = self._tree.get_or_assign_id(node)
             create_remove_rename.remove(self._tree, parent, name, node, stat)
-            return (Removed(parent_id, name, id), self._context.mtime_change(parent)), b""
+            return self._entry_changes(Removed(parent_id, name, id), parent, node), b""
 
         self._context.log_apply_and_replicate(
             unique, self._context.replicator_for_entries(parent), (TouchedDirectory(parent_id),), apply
         )
 
-    def rename(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """Handle RENAME, which replaces an existing target."""
-        self._rename(unique, node_id, UINT64.unpack_from(body)[0], 0, body[UINT64.size :])
-
-    def rename_with_flags(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """Handle RENAME2, which supports RENAME_NOREPLACE and RENAME_EXCHANGE."""
-        target_node_id, flags, _ = RENAME2_IN.unpack_from(body)
-        if flags not in (0, fs_syscalls.NOREPLACE, fs_syscalls.EXCHANGE):
-            raise OSError(errno.EINVAL, "unsupported rename flags")
-        self._rename(unique, node_id, target_node_id, flags, body[RENAME2_IN.size :])
-
-    def _rename(self, unique: int, node_id: int, target_node_id: int, flags: int, names: memoryview) -> None:
-        parent, new_parent = self._context.node(node_id), self._context.node(target_node_id)
-        name, new_name, _ = bytes(names).split(b"\0", 2)
-        self._refuse_reserved_name(new_parent, new_name)
-        if (
-            self._context.is_excluded(parent) != self._context.is_excluded(new_parent)
-            or _is_or_contains_excluded(parent, name)
-            or _is_or_contains_excluded(new_parent, new_name)
-        ):
-            raise OSError(errno.EXDEV, "excluded")
-        parent_id, new_parent_id = self._tree.get_or_assign_id(parent), self._tree.get_or_assign_id(new_parent)
-
-        def apply() -> ChangeResult:
-            node, _ = self._tree.lookup(parent, name)
-            id, replaced_id = self._tree.get_or_assign_id(node), b""
-            try:
-                existing = self._tree.lookup(new_parent, new_name)
-                replaced_id = self._tree.get_or_assign_id(existing[0])
-            except FileNotFoundError:
-                existing = None
-            create_remove_rename.rename(self._tree, (parent, name, node), (new_parent, new_name, existing), flags)
-            if replaced_id == id:
-                return (), b""
-            changes: tuple[Change, ...] = (
-                Renamed(parent_id, name, new_parent_id, new_name, id, replaced_id, flags == fs_syscalls.EXCHANGE),
-                self._context.mtime_change(parent),
-            )
-            return changes if new_parent is parent else (*changes, self._context.mtime_change(new_parent)), b""
-
-        touched: tuple[TouchedDirectory, ...] = (
-            (TouchedDirectory(parent_id),)
-            if new_parent is parent
-            else (TouchedDirectory(parent_id), TouchedDirectory(new_parent_id))
-        )
-        self._context.log_apply_and_replicate(unique, self._context.replicator_for_entries(parent), touched, apply)
-
-
-def _is_or_contains_excluded(parent: Node, name: bytes) -> bool:
-    """Return whether an entry is an excluded directory or contains one."""
-    return isinstance(parent.inner, dict) and name in parent.inner
+    def _entry_changes(self, change: Created | Linked | Removed, parent: Node, node: Node) -> Sequence[Change]:
+        """Return the changes for a name that was added or removed. An excluded name changes only its directory."""
+        is_local = child_exclusion(parent.inner, change.name, node.kind == DIRECTORY) is EXCLUDED
+        mtime_change = self._context.mtime_change(parent)
+        return (mtime_change,) if is_local else (change, mtime_change)
 
 
 def _create_as_caller(

@@ -13,6 +13,7 @@ from hasys.directories.fs.directory_entry_requests import NamespaceHandlers
 from hasys.directories.fs.file_io import FileHandlers
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers, StableInodeNumbers
+from hasys.directories.fs.rename_requests import RenameHandlers
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.event_loop import EventLoop
@@ -55,6 +56,7 @@ class FuseFileSystem:
         context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers)
         for group in (
             NamespaceHandlers(context, CacheLimiter(context, loop)),
+            RenameHandlers(context),
             AttributeHandlers(context),
             FileHandlers(context, loop),
         ):

@@ -16,10 +16,11 @@ from struct import Struct
 from typing import TypeAlias
 
 from hasys.directories.fs import syscalls as fs_syscalls
-from hasys.directories.fs.tree import DIRECTORY, EXCLUDED, ID_XATTR, RESERVED_NAMES, Node, Tree
+from hasys.directories.fs.tree import DIRECTORY, ID_XATTR, RESERVED_NAMES, Node, Tree
 from hasys.directories.fuse.protocol import ROOT_NODE
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.storage.writeback import Executor
+from hasys.model.directory_exclusions import EXCLUDED
 
 _INDEX_ENTRY = Struct("=QQQ")
 """The stable number, the inode, and the inode of the parent directory."""
@@ -62,6 +63,8 @@ class StableInodeNumbers(LocalInodeNumbers):
     def __init__(self, tree: Tree, executor: Executor) -> None:
         super().__init__(tree)
         self.nodes = {}
+        self._numbers: dict[Node, int] = {}
+        """The number of each node that the kernel knows. It stays the same if a rename changes the node's ID."""
         self._tree, self._executor = tree, executor
         self._index: dict[int, bytearray] = {}
         self._parents: dict[int, tuple[int, bytes]] = {}
@@ -75,12 +78,14 @@ class StableInodeNumbers(LocalInodeNumbers):
         """Return the inode number by which the kernel refers to a file, and register the file under it."""
         if node is self._tree.root:
             return ROOT_NODE
-        number = (
-            node.inode | _EXCLUDED_BIT
-            if node.inner is EXCLUDED
-            else stable_inode_number(self._tree.get_or_assign_id(node))
-        )
-        self.nodes[number] = node
+        number = self._numbers.get(node)
+        if number is None:
+            number = self._numbers[node] = (
+                node.inode | _EXCLUDED_BIT
+                if node.inner is EXCLUDED
+                else stable_inode_number(self._tree.get_or_assign_id(node))
+            )
+            self.nodes[number] = node
         return number
 
     def find(self, number: int, on_found: NodeCallback) -> None:
@@ -159,10 +164,11 @@ class StableInodeNumbers(LocalInodeNumbers):
 
     def _index_forgotten_node(self, node: Node) -> None:
         """Index a node that the kernel has forgotten, because an NFS client may still refer to it."""
-        if node.id is None:
+        number = self._numbers.pop(node, None)
+        if number is None:
             return
-        number = stable_inode_number(node.id)
-        if self.nodes.pop(number, None) is not None and node.parent is not None and node.name:
+        self.nodes.pop(number, None)
+        if node.parent is not None and node.name:
             self._index.setdefault(number & 0xFFFF, bytearray()).extend(
                 _INDEX_ENTRY.pack(number, node.inode, node.parent.inode)
             )

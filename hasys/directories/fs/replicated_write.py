@@ -87,6 +87,7 @@ class ReplicatedWrite:
         """Write and send in one event loop iteration, so that all replicas apply the changes in the same order."""
         # The replicator is chosen again, because the file may have lost its last name while the write waited.
         replicator = self._context.replicator_for_object(self._node)
+        self._id = self._node.id or self._id  # A rename from an excluded name assigns a new ID.
         try:
             changes = self._write_locally(data)
         except OSError as error:

@@ -10,13 +10,14 @@ from typing import TypeAlias
 
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers
 from hasys.directories.fs.syscalls import clamp_time
-from hasys.directories.fs.tree import EXCLUDED, Node
+from hasys.directories.fs.tree import RESERVED_NAMES, Node
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.protocol import ROOT_NODE, encode_attr_reply, encode_entry_reply
 from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, ObjectId, XattrChanged
 from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.protocol.storage_interfaces import Replicator, Touched, TouchedDirectory, TouchedRange
 from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS, DiskStore
+from hasys.model.directory_exclusions import EXCLUDED, Excluded
 
 ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
 """The changes that a request has made, and the reply for the kernel once every required replica has them."""
@@ -104,7 +105,12 @@ class RequestContext:
     @staticmethod
     def is_excluded(directory: Node) -> bool:
         """Return whether a directory is excluded from replication, so that its contents stay on this node."""
-        return directory.inner is not None and not isinstance(directory.inner, dict)
+        return isinstance(directory.inner, Excluded)
+
+    def refuse_reserved_name(self, parent: Node, name: bytes) -> None:
+        """Refuse a name that the mount hides. An object with that name would be unreachable, and not replicated."""
+        if name in RESERVED_NAMES and parent is self.tree.root:
+            raise OSError(errno.EPERM, "hidden")
 
     def log_apply_and_replicate(
         self,
@@ -144,14 +150,14 @@ class RequestContext:
             )
 
     def _should_replicate(self, change: Change) -> bool:
-        """Return False for a change to a file that lost its last name while the request waited.
+        """Return False for a change to a file that lost its last name, or became excluded, while the request waited.
 
         Other replicas lack it.
         """
         if not isinstance(change, AttributesChanged | XattrChanged | Allocated):
             return True
         node = self.tree.ids.get(change.id)
-        return node is None or node.name is not None
+        return node is None or (node.name is not None and node.inner is not EXCLUDED)
 
     def refuse(
         self, unique: int, error: OSError, replicator: Replicator, node: Node | None, offset: int = 0, length: int = 0

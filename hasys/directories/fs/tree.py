@@ -13,11 +13,14 @@ import resource
 import stat as modes
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Final, TypeAlias
+from contextlib import suppress
+from itertools import count
+from typing import Final
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.protocol.changes import ROOT, ObjectId
 from hasys.directories.protocol.object_ids import preexisting_id
+from hasys.model.directory_exclusions import EXCLUDED, Exclusion, child_exclusion, parse_exclusions
 
 METADATA_NAME = b".hasys"
 RESERVED_NAMES = frozenset({METADATA_NAME, b"lost+found"})
@@ -29,15 +32,6 @@ ABSENT_XATTR_BITS = {b"security.capability": 1, b"system.posix_acl_access": 2, b
 
 _OPEN_FLAGS = {DIRECTORY: os.O_RDONLY | os.O_DIRECTORY, FILE: os.O_RDWR}
 _READ_ONLY_ERRNOS = {errno.EROFS, errno.EPERM, errno.EACCES, errno.ETXTBSY}
-
-
-class _ExclusionMarker:
-    """The type of the two sentinel values of :attr:`Node.inner` that mark paths excluded from replication."""
-
-
-EXCLUDED_ROOT, EXCLUDED = _ExclusionMarker(), _ExclusionMarker()
-"""The markers for an excluded directory, and for anything inside one."""
-Exclusion: TypeAlias = "dict[bytes, Exclusion] | _ExclusionMarker | None"
 
 
 class Node:
@@ -57,7 +51,7 @@ class Node:
         self.name: bytes | None = name
         """The name in the parent. None if the last name has been removed."""
         self.inner = inner
-        """The relation to excluded directories: None, a marker, or a dict of the names that lead to excluded ones."""
+        """What is excluded from replication at or below this object. It is None for a replicated file."""
         self.file: int | None = None
         self.id: ObjectId | None = None
         self.absent_xattrs = 0
@@ -76,11 +70,11 @@ class Tree:
     def __init__(self, directory: int, exclude: Iterable[bytes] = (), id: ObjectId = ROOT) -> None:
         """Create a tree from an open directory.
 
-        ``exclude`` has the relative paths of the directories that stay local.
+        ``exclude`` has the paths and patterns of the objects that stay local.
         """
         stat = os.fstat(directory)
         self.device = stat.st_dev
-        self.root = Node(stat.st_ino, DIRECTORY, None, b"", _build_exclusions(exclude))
+        self.root = Node(stat.st_ino, DIRECTORY, None, b"", parse_exclusions(map(os.fsdecode, exclude)))
         self.root.file, self.root.id, self.root.refs = directory, id, 1
         self.nodes = {stat.st_ino: self.root}
         self.ids = {id: self.root}
@@ -95,6 +89,9 @@ class Tree:
         """Called for each node that is no longer needed."""
         self._hard_links: dict[Node, set[tuple[Node, bytes]]] = {}
         """The names seen so far for each object that has several."""
+        self._retired: dict[Node, Node] = {}
+        """The placeholder that holds the previous ID of a node. See :meth:`retire_id`."""
+        self._placeholder_inodes = count(-1, -1)
         self._opened: dict[Node, None] = {}
         self._recent: deque[Node] = deque(maxlen=8)
         self._max_open = min(4096, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 4)
@@ -117,7 +114,8 @@ class Tree:
         if node is None:
             if stat.st_dev != self.device:
                 raise _make_oserror(errno.EXDEV)
-            node = Node(stat.st_ino, stat.st_mode >> 12, parent, name, _child_exclusion(parent.inner, name))
+            kind = stat.st_mode >> 12
+            node = Node(stat.st_ino, kind, parent, name, child_exclusion(parent.inner, name, kind == DIRECTORY))
             parent.refs += 1
             self.nodes[stat.st_ino] = node
         elif (node.parent is not parent or node.name != name) and node is not self.root:
@@ -183,6 +181,39 @@ class Tree:
         self.ids[id] = node
         return id
 
+    def assign_id(self, node: Node, id: ObjectId) -> None:
+        """Give a new ID to an object that has a name and no ID."""
+        fs_syscalls.set_private_xattr(self._path_in_parent(node), ID_XATTR, self.id_xattr_value(node, id), False)
+        node.id = id
+        self.ids[id] = node
+
+    def retire_id(self, node: Node) -> None:
+        """Take the ID from a file that enters or leaves replication, so that the ID behaves as that of a deleted file.
+
+        A resync or a waiting request may still refer to the ID. A placeholder without a name takes over those
+        references, and lasts at least as long as the node.
+        """
+        if node.id is None:
+            return
+        placeholder = Node(next(self._placeholder_inodes), node.kind, None, b"", None)
+        placeholder.file = os.dup(self.open(node)) if node.refs else None
+        placeholder.name, placeholder.id, placeholder.refs = None, node.id, node.refs + 1
+        self.nodes[placeholder.inode] = self.ids[node.id] = placeholder
+        node.id, node.refs = None, 0
+        self._release_placeholder(node)
+        self._retired[node] = placeholder
+        with suppress(OSError):  # While the placeholder exists, the stored ID is ignored anyway.
+            os.removexattr(self._path_in_parent(node), ID_XATTR, follow_symlinks=False)
+
+    def _release_placeholder(self, node: Node) -> None:
+        if (placeholder := self._retired.pop(node, None)) is not None:
+            self.unref(placeholder)
+
+    def _path_in_parent(self, node: Node) -> bytes:
+        if node.parent is None:
+            raise _make_oserror(errno.ESTALE)
+        return b"/proc/self/fd/%d/%s" % (self.open(node.parent), node.name)
+
     def id_xattr_value(self, node: Node, id: ObjectId) -> bytes:
         """Return the value of the extended attribute that stores an object's ID.
 
@@ -219,12 +250,13 @@ class Tree:
             node.parent, node.name = parent, name
             parent.refs += 1
             self._opened[node] = None
-            return
-        assert node.name is not None
-        names = self._hard_links.setdefault(node, {(node.parent, node.name)})
-        if (parent, name) not in names:
-            names.add((parent, name))
-            parent.refs += 1
+        else:
+            assert node.name is not None
+            names = self._hard_links.setdefault(node, {(node.parent, node.name)})
+            if (parent, name) not in names:
+                names.add((parent, name))
+                parent.refs += 1
+        self._update_exclusion(node)
 
     def record_name_removed(self, node: Node, parent: Node, name: bytes, is_last: bool) -> None:
         """Record that a name was removed.
@@ -242,6 +274,7 @@ class Tree:
             else:
                 node.parent, node.name = None, None if is_last else b""
                 self._opened.pop(node, None)  # keep it open: no other path leads to it
+        self._update_exclusion(node)
         self.unref(parent)
 
     def record_rename(self, node: Node, parent: Node, name: bytes, new_parent: Node, new_name: bytes) -> None:
@@ -253,7 +286,35 @@ class Tree:
             names.add((new_parent, new_name))
         if node.parent is parent and node.name == name:
             node.parent, node.name = new_parent, new_name
+        self._update_exclusion(node)
         self.unref(parent)
+
+    def _update_exclusion(self, node: Node) -> None:
+        """Decide again what is excluded at and below a node whose names have changed."""
+        if self.root.inner is None or not self._classify(node) or node.kind != DIRECTORY or not node.refs:
+            return
+        # Only a resync moves a directory to a place with other exclusions, namely to or from the staging directory.
+        children: dict[Node | None, list[Node]] = {}
+        for other in self.nodes.values():
+            children.setdefault(other.parent, []).append(other)
+        descendants = list(children.get(node, ()))
+        for descendant in descendants:  # the list grows while it is read
+            self._classify(descendant)
+            descendants.extend(children.get(descendant, ()))
+
+    def _classify(self, node: Node) -> bool:
+        """Set the exclusion of a node from its names, and return whether it has changed.
+
+        A file with several names is replicated if one of them is, and other replicas then know it by that name.
+        """
+        before = node.inner
+        if node.parent is not None and node.name is not None:
+            for parent, name in ((node.parent, node.name), *self._hard_links.get(node, ())):
+                node.inner = child_exclusion(parent.inner, name, node.kind == DIRECTORY)
+                if node.inner is not EXCLUDED:
+                    node.parent, node.name = parent, name
+                    break
+        return node.inner != before
 
     def record_subtree_removed(self, top: Node) -> None:
         """Treat every known name below a directory as removed, because the directory is about to leave the tree.
@@ -291,6 +352,7 @@ class Tree:
                 self.ids.pop(node.id, None)
             self._opened.pop(node, None)
             self._close_node_descriptor(node)
+            self._release_placeholder(node)
             for parent, name in self._hard_links.pop(node, ()):
                 if parent is not node.parent or name != node.name:
                     self.unref(parent)
@@ -325,28 +387,6 @@ def _open(directory: int, name: bytes, kind: int) -> int:
             return fd
         os.close(fd)
         return fs_syscalls.open_beneath(directory, name, os.O_RDWR)
-
-
-def _build_exclusions(exclude: Iterable[bytes]) -> Exclusion:
-    """Turn the excluded paths into nested dicts, with ``EXCLUDED_ROOT`` at the leaves."""
-    root: dict[bytes, Exclusion] = {}
-    for path in exclude:
-        *parents, last = path.split(b"/")
-        level = root
-        for name in parents:
-            child = level.setdefault(name, {})
-            if not isinstance(child, dict):
-                break  # it is inside another excluded directory
-            level = child
-        else:
-            level[last] = EXCLUDED_ROOT
-    return root or None
-
-
-def _child_exclusion(inner: Exclusion, name: bytes) -> Exclusion:
-    if inner is None:
-        return None
-    return inner.get(name) if isinstance(inner, dict) else EXCLUDED
 
 
 def _make_oserror(code: int) -> OSError:

@@ -109,6 +109,9 @@ class VirtualRoot:
     def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
         return () if directory == ROOT else self._store_with_object(directory).foreign_names(directory, names)
 
+    def contains_excluded(self, directory: ObjectId, name: bytes) -> bool:
+        return directory != ROOT and self._store_with_entry(directory, name).contains_excluded(directory, name)
+
     def is_empty(self) -> bool:
         return all(disk.is_empty() for disk in self._disks)
 

@@ -9,7 +9,8 @@ then superseded that version or never acknowledged it. Every other version is pr
 * all of them, if the replica has diverged from the primary or shares no checkpoint with it;
 * mismatched files, and the entries of mismatched directories (see
   :mod:`hasys.directories.protocol.verification_mismatches`);
-* objects without an ID, because replication did not create them.
+* objects without an ID, because replication did not create them;
+* objects that are or contain excluded files, because no other node has those.
 
 A preserved file is never written to. It is moved to the staging directory, and the primary sends its own version as a
 new file.
@@ -245,7 +246,10 @@ class ResyncReceiver:
     def _move_to_staging(self, parent: ObjectId, name: bytes, id: ObjectId, preserve: bool = False) -> None:
         """Move an object to the staging directory. With ``preserve``, it becomes a backup and is never restored."""
         # The name records the decision, because a resync that follows a crash no longer knows the parent directory.
-        is_backup = preserve or (not self._preserve_all and (parent in self._mismatched or self._needs_backup(id)))
+        is_backup = preserve or (
+            not self._preserve_all
+            and (parent in self._mismatched or self._needs_backup(id) or self._objects.contains_excluded(parent, name))
+        )
         staged_name = self._unused_staged_name(name, is_backup)
         if is_backup or self._preserve_all:
             self._record_original_path(staged_name, parent, name)

@@ -143,6 +143,12 @@ class ObjectStore(Protocol):
     def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
         """Return the names whose objects have no ID yet and are not empty. Replication did not create them."""
 
+    def contains_excluded(self, directory: ObjectId, name: bytes) -> bool:
+        """Return whether an entry is excluded from replication, or contains anything that is.
+
+        Raises :class:`ApplyError`.
+        """
+
     def is_empty(self) -> bool:
         """Return whether the replica holds no object at all, including in the staging directory."""
 

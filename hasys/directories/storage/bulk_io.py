@@ -17,13 +17,14 @@ from typing import TypeAlias
 from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.syscalls import clamp_time
-from hasys.directories.fs.tree import DIRECTORY, EXCLUDED_ROOT, FILE, ID_XATTR, RESERVED_NAMES, SYMLINK, Node, Tree
+from hasys.directories.fs.tree import DIRECTORY, FILE, ID_XATTR, RESERVED_NAMES, SYMLINK, Node, Tree
 from hasys.directories.protocol.changes import Attributes, ObjectId
 from hasys.directories.protocol.object_diff import digest_from_tuple
 from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.protocol.sparse import nonzero_page_runs
 from hasys.directories.protocol.storage_interfaces import SMALL_FILE_BYTES, DigestDepth, DirEntry, ObjectState
 from hasys.directories.storage.writeback import Writeback
+from hasys.model.directory_exclusions import EXCLUDED, Excluded, child_exclusion
 
 Xattrs: TypeAlias = "tuple[tuple[bytes, bytes], ...]"
 PRIVATE_XATTRS = ("trusted.hasys.", "security.selinux")
@@ -45,12 +46,18 @@ class BulkIO:
 
     def list_names(self, directory: Node, directories_only: bool) -> Sequence[bytes]:
         """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.list_names`."""
-        if directory.inner is EXCLUDED_ROOT:
+        if isinstance(directory.inner, Excluded):
             return ()
         path = b"/proc/self/fd/%d" % self._tree.open(directory)
-        if directories_only:
+        if directories_only or directory.inner is not None:
             with os.scandir(path) as entries:
-                names = [entry.name for entry in entries if entry.is_dir(follow_symlinks=False)]
+                kinds = [(entry.name, entry.is_dir(follow_symlinks=False)) for entry in entries]
+            names = [
+                name
+                for name, is_directory in kinds
+                if (is_directory or not directories_only)
+                and child_exclusion(directory.inner, name, is_directory) is not EXCLUDED
+            ]
         else:
             names = os.listdir(path)
         return [name for name in names if name not in RESERVED_NAMES] if directory is self._tree.root else names

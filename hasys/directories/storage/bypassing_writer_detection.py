@@ -15,6 +15,7 @@ from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderProcess
 from hasys.model import mount_table as model_mount_table
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.directory_exclusions import Excluded, directory_exclusion, parse_exclusions
 from hasys.model.mount_table import Mount
 
 MAX_NAMED_PROCESSES = 3
@@ -31,7 +32,7 @@ def describe_bypassing_writers(directories: Mapping[str, Collection[str]]) -> st
 
     The text includes what to do about them. Return an empty string if there are none.
 
-    ``directories`` maps each path to its excluded subdirectories.
+    ``directories`` maps each path to its exclusions.
     """
     if description := describe_writing_processes(directories):
         return concat(description, ": ", _STOP_ADVICE)
@@ -108,7 +109,8 @@ class _Location:
         """Return whether a mount gives write access to replicated files even after the worker has mounted over them."""
         if not other.writable or other.device != self.mount.device or not _is_within(other.root, self.root):
             return False
-        if any(_is_within(other.root, f"{self.root}/{local}") for local in self.exclude):
+        relative_path = other.root.removeprefix(self.root)
+        if isinstance(directory_exclusion(parse_exclusions(self.exclude), relative_path), Excluded):
             return False
         # Propagation repeats the worker's mount on the directory itself. It never reaches a mount of a subdirectory,
         # unless that lies below the directory's own path and is covered with it.

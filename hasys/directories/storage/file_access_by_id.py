@@ -45,9 +45,11 @@ from hasys.directories.protocol.storage_interfaces import (
     ObjectState,
 )
 from hasys.directories.storage.bulk_io import BulkIO, read_xattrs
+from hasys.directories.storage.excluded_files import ExcludedFileBackup, contains_excluded
 from hasys.directories.storage.resync_backups import StagingDirectory
 from hasys.directories.storage.writeback import Executor, Writeback
 from hasys.model.coded_messages import msg
+from hasys.model.directory_exclusions import child_exclusion
 
 DISK_ERROR_PREFIX = "the disk answers"
 """The start of the message for an operation that failed because of the replica's disk."""
@@ -76,6 +78,7 @@ class DiskStore:
             XattrChanged: self._set_xattr,
         }
         self._staging = StagingDirectory(tree, executor)
+        self.excluded_file_backup = ExcludedFileBackup(tree)
 
     def close(self) -> None:
         """Close the descriptors that the store itself holds."""
@@ -147,6 +150,14 @@ class DiskStore:
         parent = self._require_node(directory)
         with self._translating_errors():
             return self._bulk.foreign_names(parent, names)
+
+    def contains_excluded(self, directory: ObjectId, name: bytes) -> bool:
+        parent = self._require_node(directory)
+        if parent.inner is None:
+            return False
+        with self._translating_errors():
+            path = b"/proc/self/fd/%d/%s" % (self.tree.open(parent), validate_entry_name(name))
+            return contains_excluded(path, child_exclusion(parent.inner, name, modes.S_ISDIR(os.lstat(path).st_mode)))
 
     def is_empty(self) -> bool:
         return not self.list_names(self.tree.get_or_assign_id(self.tree.root)) and not self.list_names(STAGING)
@@ -275,13 +286,21 @@ class DiskStore:
     def _remove(self, change: Removed) -> None:
         parent, name = self._require_node(change.parent), validate_entry_name(change.name)
         node, stat = self._lookup_and_verify_id(parent, name, change.id)
+        self._back_up_excluded_entries(node)
         remove(self.tree, parent, name, node, stat)
+
+    def _back_up_excluded_entries(self, node: Node) -> None:
+        """Empty a directory that is about to be removed, if it holds files that exist only on this node."""
+        if node.kind == DIRECTORY and node.inner is not None:
+            self.excluded_file_backup.empty_directory(node)
 
     def _rename(self, change: Renamed) -> None:
         parent, name = self._require_node(change.parent), validate_entry_name(change.name)
         to, new = self._require_node(change.to), validate_entry_name(change.new)
         node, _ = self._lookup_and_verify_id(parent, name, change.id)
         replaced = self._lookup_and_verify_id(to, new, change.replaced) if change.replaced else None
+        if replaced and not change.exchange:
+            self._back_up_excluded_entries(replaced[0])
         flags = fs_syscalls.EXCHANGE if change.exchange else 0 if replaced else fs_syscalls.NOREPLACE
         rename(self.tree, (parent, name, node), (to, new, replaced), flags)
 

@@ -14,6 +14,7 @@ from stat import S_ISDIR
 from hasys.directories.fs.tree import RESERVED_NAMES
 from hasys.directories.storage.ctime_watermark import SECOND_NS, Boot, Watermark
 from hasys.model.coded_messages import msg
+from hasys.model.directory_exclusions import Excluded, Exclusion, child_exclusion, parse_exclusions
 
 HEARTBEAT_LAG_NS = SECOND_NS // 2
 """How long after the last watermark a worker that was killed may have written."""
@@ -118,31 +119,31 @@ def _walk_replicated_entries(
 
     The walk uses descriptors and no recursion, because a tree can be deeper than any path or stack allows.
     """
-    skipped = {(name,) for name in RESERVED_NAMES} | {
-        tuple(os.fsencode(path).strip(b"/").split(b"/")) for path in exclude
-    }
-    deepest = max(map(len, skipped))
     parents: list[bytes] = []
     yield parents, b"", os.fstat(root)
-    stack: list[tuple[int, list[bytes]]] = [(os.open(".", _OPEN_FLAGS, dir_fd=root), [])]
+    stack: list[tuple[int, Exclusion, list[tuple[bytes, Exclusion]]]] = [
+        (os.open(".", _OPEN_FLAGS, dir_fd=root), parse_exclusions(exclude), [])
+    ]
     try:
         while stack:
-            directory, subdirectories = stack[-1]
+            directory, exclusion, subdirectories = stack[-1]
             with os.scandir(directory) as entries:
                 for entry in entries:
                     name = os.fsencode(entry.name)
-                    if len(parents) < deepest and (*parents, name) in skipped:
+                    child = child_exclusion(exclusion, name, entry.is_dir(follow_symlinks=False))
+                    if isinstance(child, Excluded) or (not parents and name in RESERVED_NAMES):
                         continue
                     status = entry.stat(follow_symlinks=False)
                     if S_ISDIR(status.st_mode):
-                        subdirectories.append(name)
+                        subdirectories.append((name, child))
                     yield parents, name, status
-            while stack and not stack[-1][1]:
+            while stack and not stack[-1][2]:
                 os.close(stack.pop()[0])
                 del parents[-1:]
             if stack:
-                parents.append(stack[-1][1].pop())
-                stack.append((os.open(parents[-1], _OPEN_FLAGS, dir_fd=stack[-1][0]), []))
+                name, exclusion = stack[-1][2].pop()
+                parents.append(name)
+                stack.append((os.open(name, _OPEN_FLAGS, dir_fd=stack[-1][0]), exclusion, []))
     finally:
-        for directory, _ in stack:
+        for directory, _, _ in stack:
             os.close(directory)

@@ -141,13 +141,13 @@ def restore_backup_layout(metadata_fd: int, backup_name: str, original_paths: Ma
     for name, path in original_paths.items():
         target = os.path.join(backup_path, path)
         with suppress(OSError):
-            _make_parents(backup_path, path)
+            make_parents(backup_path, path)
             if not os.path.lexists(target):
                 os.rename(os.path.join(backup_path, name), target)
     return [f"{METADATA_NAME.decode()}/{backup_name}"]
 
 
-def _make_parents(top: bytes, path: bytes) -> None:
+def make_parents(top: bytes, path: bytes) -> None:
     """Create the directories that lead to ``path``.
 
     Raises ``OSError`` instead of following a preserved symbolic link.

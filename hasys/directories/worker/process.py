@@ -319,6 +319,8 @@ class Worker:
         self._error = ""
         self._receiver = Receiver(opened.replica, self._on_incarnation_ended, opened.incoming_spool())
         self._receiver.on_backup = self._on_resync_backup_created
+        for name, disk in opened.disks.items():
+            disk.excluded_file_backup.on_created = partial(self._on_excluded_files_backed_up, name)
         self._keepalives = KeepaliveSender(opened.settings.loss_timeout, opened.stall_detectors())
         self._record_lag()
         self._index_quarantined_backups()
@@ -345,6 +347,9 @@ class Worker:
             control_protocol.Event("FilesSetAside", ", ".join(f"{path}/{backup}" for path, backup in resolved))
         )
         self._index_quarantined_backups()
+
+    def _on_excluded_files_backed_up(self, directory: str, backup: str) -> None:
+        self._on_resync_backup_created([f"{directory}/{backup}"])
 
     def _check_read_only_views(self) -> None:
         """Fail a secondary replica whose read-only view is gone, because other programs may have written to it."""
@@ -407,6 +412,11 @@ class Worker:
             log(f"refused a connection: {result}")
         elif receiver is None or receiver.stop_reason:
             result.close()
+        elif self._has_outdated_exclusions():
+            # The new primary may use the new exclusions. With the old ones, a resync would remove this node's copies of
+            # the files that are now excluded. The next worker loads the new ones.
+            result.close()
+            self._shut_down()
         else:
             assert self._opened is not None
             files = tuple((disk.tree.ids, disk.unsynced_files) for disk in self._opened.disks.values())
@@ -417,6 +427,14 @@ class Worker:
             if self._keepalives is not None:
                 self._keepalives.links = (*(existing for existing in self._keepalives.links if existing.open), link)
             receiver.on_connected(link)
+
+    def _has_outdated_exclusions(self) -> bool:
+        assert self._opened is not None
+        configured = {directory.name: set(directory.exclude) for directory in self._configured_directories}
+        return any(
+            directory.name in configured and configured[directory.name] != set(directory.exclude)
+            for directory in self._opened.settings.directories
+        )
 
     def _on_disconnected(self, link: TlsLink, reason: str) -> None:
         if self._receiver is not None:

@@ -18,6 +18,7 @@ from hasys.directories.storage import bypassing_writer_detection, standby_read_o
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderCriteria
 from hasys.model import mount_table
+from hasys.model.directory_exclusions import Excluded, child_exclusion, directory_exclusion, parse_exclusions
 
 MAX_SCANNED_ENTRIES = 200
 """The maximum number of directory entries that a scan examines."""
@@ -69,18 +70,19 @@ def revert_to_plain_directories(paths: Collection[str]) -> None:
 
 
 def has_files(paths: Mapping[str, Collection[str]]) -> bool:
-    """Return whether the directories contain anything but empty and excluded directories.
+    """Return whether the directories contain anything but empty directories and excluded entries.
 
     ``paths`` maps each directory to its exclusions.
     """
     scanned = 0
     for path, exclude in paths.items():
-        ignored = {*_INTERNAL_NAMES, *exclude}
+        root = parse_exclusions((*_INTERNAL_NAMES, *exclude))
         for directory, subdirs, files in os.walk(path):
-            relative = os.path.relpath(directory, path).removeprefix(".").lstrip("/")
-            subdirs[:] = [name for name in subdirs if f"{relative}/{name}".lstrip("/") not in ignored]
+            exclusion = directory_exclusion(root, os.path.relpath(directory, path))
+            subdirs[:] = [name for name in subdirs if not isinstance(directory_exclusion(exclusion, name), Excluded)]
             scanned += len(subdirs)
-            if files or scanned > MAX_SCANNED_ENTRIES:
+            has_file = any(child_exclusion(exclusion, os.fsencode(name), False) is None for name in files)
+            if has_file or scanned > MAX_SCANNED_ENTRIES:
                 return True
     return False
 

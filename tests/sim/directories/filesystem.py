@@ -323,6 +323,9 @@ class FakeObjectStore:
         present = ((name, inodes[children[name]]) for name in names if name in children)
         return {name for name, inode in present if not inode.id and (inode.size or inode.names)}
 
+    def contains_excluded(self, directory: ObjectId, name: bytes) -> bool:
+        return False  # The simulated directories have no exclusions.
+
     def is_empty(self) -> bool:
         return not self._names(ROOT) and not self._names(STAGING)
 

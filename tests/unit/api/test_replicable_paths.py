@@ -1,11 +1,11 @@
-"""Tests for the paths that a ReplicatedDirectory accepts."""
+"""Tests for the paths and exclusions that a ReplicatedDirectory accepts."""
 
 from __future__ import annotations
 
 import pytest
 
 from hasys.api.schema.kinds.replicated_directory import KIND
-from hasys.api.schema.string_formats import check_directory
+from hasys.api.schema.string_formats import check_directory, check_exclusion
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
@@ -57,3 +57,26 @@ def test_data_path_needs_no_newer_cluster_level(path: str) -> None:
 )
 def test_unsafe_path_is_refused_with_its_reason(path: str, code: str) -> None:
     assert has_message(check_directory(path), code)
+
+
+@pytest.mark.parametrize("pattern", ["*.pid", "./*.log", "log/*", "**/cache", "ib_logfile[0-9]"])
+def test_pattern_is_accepted_once_every_member_supports_it(pattern: str) -> None:
+    assert check_exclusion(pattern) == ""
+    assert required_level("/srv", "log", pattern) == ROUTINE_OPERATIONS
+    assert required_level("/srv", "log") == KIND.level
+
+
+@pytest.mark.parametrize(
+    ("item", "code"),
+    [
+        ("/srv/*.pid", "format.exclusion"),
+        ("../*.pid", "format.exclusion"),
+        ("log*/", "format.exclusion"),
+        ("./log", "format.exclusion"),
+        ("!*.cnf", "format.negated_pattern"),
+        ("./*", "format.pattern_too_wide"),
+        ("**/*", "format.pattern_too_wide"),
+    ],
+)
+def test_invalid_exclusion_is_refused_with_its_reason(item: str, code: str) -> None:
+    assert has_message(check_exclusion(item), code)

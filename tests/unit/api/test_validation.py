@@ -438,7 +438,7 @@ def test_first_replica_of_directory_must_be_on_group_node(log: CommandLog) -> No
     [
         ("exclude[0]", {"exclude": ["/log"]}),
         ("exclude[0]", {"exclude": ["../log"]}),
-        ("exclude[0]", {"exclude": ["*.tmp"]}),
+        ("exclude[0]", {"exclude": ["*"]}),
         ("joinLimit", {"join_limit": "200"}),
         ("joinLimit", {"join_limit": "1B/s"}),
         ("path", {"path": "/etc"}),

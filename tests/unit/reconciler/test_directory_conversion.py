@@ -13,6 +13,7 @@ from hasys.directories.control_protocol import Role, State
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import has_message
 
 LOCAL_NODE = message_conversion.LocalNode(
     "n1", "c", Path("/run"), Path("/lib"), Path("ca"), Path("cert"), Path("key"), (), 1, 2.0
@@ -87,3 +88,17 @@ def test_replica_accepts_remote_primary_only_when_own_cluster_names_it(assigned,
     status.assignment.node, status.directories.writer = assigned, primary
     peers = message_conversion.build_worker_settings(replace(LOCAL_NODE, node="n2"), cache, "shop", []).peers
     assert {node for node, peer in peers.items() if peer.may_write} == accepted
+
+
+def test_changed_exclusions_are_reported_as_waiting_for_the_next_start() -> None:
+    cache: Any = SimpleNamespace(groups={}, nodes={}, resources=lambda _group: {})
+    spec = pb.ReplicatedDirectorySpec(path="/srv/files", exclude=["*.pid", "log"])
+    directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data"), spec=spec)
+    settings = message_conversion.build_worker_settings(LOCAL_NODE, cache, "shop", [directory])
+
+    def notice(*exclude: str) -> str:
+        running = (replace(settings.directories[0], exclude=exclude),)
+        return message_conversion.describe_pending_change(State(Role.WRITING, directories=running), settings)
+
+    assert has_message(notice("log"), "agent_directory.exclude_restart_needed", group="shop", node="n1")
+    assert not notice("log", "*.pid")

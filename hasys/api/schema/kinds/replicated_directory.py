@@ -9,6 +9,7 @@ from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.api.schema.string_formats import is_system_path
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.directory_exclusions import is_pattern
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -25,6 +26,8 @@ def _required_cluster_level(directory: pb.ReplicatedDirectory) -> tuple[str, int
     if is_system_path(directory.spec.path):
         feature = msg("feature.directory_path", "replicating {path}", path=directory.spec.path)
         return feature, cluster_level.ROUTINE_OPERATIONS
+    if any(map(is_pattern, directory.spec.exclude)):
+        return msg("feature.exclude_pattern", "a pattern in 'exclude'"), cluster_level.ROUTINE_OPERATIONS
     return None
 
 

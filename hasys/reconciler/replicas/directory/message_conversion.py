@@ -278,6 +278,17 @@ def describe_pending_change(state: State | None, desired: Settings | None) -> st
     if state is None or state.role != Role.WRITING or desired is None:
         return ""
     in_use = {directory.name: directory for directory in state.directories}
+    if any(
+        directory.name in in_use and set(directory.exclude) != set(in_use[directory.name].exclude)
+        for directory in desired.directories
+    ):
+        return msg(
+            "agent_directory.exclude_restart_needed",
+            "the change of 'exclude' takes effect at the group's next start; run 'hasys stop {group}', then "
+            "'hasys start {group} --to {node}'",
+            group=desired.group,
+            node=desired.node,
+        )
     is_newly_exported = any(
         directory.exported and directory.name in in_use and not in_use[directory.name].exported
         for directory in desired.directories
