@@ -255,6 +255,11 @@ class NodeConfig:
         return self.data_dir / "tokens"
 
     @property
+    def object_cache_file(self) -> Path:
+        """The agent's copy of the stored objects (:mod:`hasys.reconciler.persistent_object_cache`)."""
+        return self.data_dir / "last-known"
+
+    @property
     def quarantine_index_dir(self) -> Path:
         """The directory that lists this node's quarantined data (:mod:`hasys.util.quarantine`)."""
         return self.data_dir / "quarantine"

@@ -53,6 +53,9 @@ if [ "$2" = whole ]; then
   find /usr/lib/systemd/system-generators -type f ! -name 'systemd-*' -exec cp -at /run/generators {{}} +
   systemd-tmpfiles --create --prefix=/run --prefix=/var/run || true
 fi
+for path in /etc/dpkg/dpkg.cfg.d /etc/apt/apt.conf.d; do  # 'hasys install' writes hooks there
+  [ "$2" = whole ] || [ ! -d $path ] || mount -t tmpfs tmpfs $path
+done
 mount --bind "$disk/systemd" /etc/systemd
 mount --bind /run/targets /usr/lib/systemd/system
 mount -t tmpfs tmpfs /usr/lib/systemd/system-generators

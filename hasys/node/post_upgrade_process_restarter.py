@@ -27,8 +27,8 @@ from hasys.guard.guard_restart_watchdog import BACK, READY
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
+from hasys.node import package_hook_files, systemd, unit_files
 from hasys.node import paths as node_paths
-from hasys.node import systemd, unit_files
 from hasys.node.member_machine_verification import filter_local_addresses
 from hasys.node.process_entry import hasys_command
 from hasys.node.supervised_process_specs import member_roles
@@ -204,6 +204,7 @@ def _restart_member(
     """Rewrite a member's units and restart its roles. Return the restarted roles: none if the node is not running."""
     config, unit_texts = member.config, render_units(member.config, member.command_files_unit)
     unit_files.write_units(unit_texts, unit_dir, config.path.parent, on_warning)
+    package_hook_files.install(config, unit_dir, on_warning)
     if systemd.is_running():
         systemd.reload()
     if not systemd.is_active(node_unit_name(config)):

@@ -14,7 +14,7 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node import runtime_cleanup, systemd, unit_files
+from hasys.node import package_hook_files, runtime_cleanup, systemd, unit_files
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import find_blocking_problems
 from hasys.node.process_entry import hasys_command
@@ -79,6 +79,7 @@ def install_service(
     if command_files:
         command_files.directory.mkdir(mode=0o750, parents=True, exist_ok=True)
     unit_files.write_units(units, unit_dir, config.path.parent, on_warning)
+    package_hook_files.install(config, unit_dir, on_warning)
     for name in units:
         on_written(unit_dir / name)
     if start:
@@ -143,6 +144,7 @@ def remove_service(config: NodeConfig, on_progress: ProgressCallback, unit_dir: 
         )
     for unit in installed:
         (unit_dir / unit).unlink()
+    package_hook_files.remove(config, unit_dir, on_progress)
     if systemd.is_running():
         systemd.reload()
         runtime_cleanup.clean_up(config)

@@ -49,6 +49,7 @@ from hasys.reconciler.membership_sender import StoreMembershipSender
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.node_boot_hook import run_common_start
 from hasys.reconciler.node_context import NodeContext
+from hasys.reconciler.package_upgrades import PackageUpgrade
 from hasys.reconciler.persistent_object_cache import DiskCache
 from hasys.reconciler.post_failover_reboot import RebootHandler
 from hasys.reconciler.quarantine_events import QuarantineReporter
@@ -260,7 +261,11 @@ class Agent:
         )
         self.standby_sender.is_in_sync = directories.is_in_sync
         self._supervision = SupervisionTracker(
-            config.name, self.cache, PackageHolds(config.run_dir), self.queue.wake_all
+            config.name,
+            self.cache,
+            PackageHolds(config.run_dir),
+            self.queue.wake_all,
+            PackageUpgrade(config, log.warning).end,
         )
         self._context = NodeContext(
             node=config.name,

@@ -33,7 +33,7 @@ DEBOUNCE_SECONDS = 1.0
 
 def cache_path(config: NodeConfig) -> Path:
     """Return the path of a node's disk cache."""
-    return config.data_dir / "last-known"
+    return config.object_cache_file
 
 
 def read(path: Path) -> WatchBatch | None:

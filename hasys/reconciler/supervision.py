@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 
 import anyio
+from anyio import to_thread
 
 from hasys.model.farm_names import farm_of
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.resources.driver import Supervision
 from hasys.util.package_holds import PackageHolds
 from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
 
 POLL_SECONDS = 1.0
 """The interval between checks for a change that the group reconcilers must learn of."""
@@ -27,7 +31,16 @@ def is_in_maintenance(cache: ObjectCache, group: str, node: str) -> bool:
 class SupervisionTracker:
     """Tracks the supervision of all groups on this node."""
 
-    def __init__(self, node: str, cache: ObjectCache, holds: PackageHolds, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        node: str,
+        cache: ObjectCache,
+        holds: PackageHolds,
+        on_change: Callable[[], None],
+        end_upgrade: Callable[[], None],
+    ) -> None:
+        """Create the tracker. ``end_upgrade`` cleans up after a dpkg that was killed, and may block."""
+        self._end_upgrade = end_upgrade
         self._node = node
         self._cache = cache
         self._holds = holds
@@ -48,6 +61,11 @@ class SupervisionTracker:
             if (current := self._snapshot()) != previous:
                 previous = current
                 self._on_change()
+            if self._holds.is_abandoned():
+                try:
+                    await to_thread.run_sync(self._end_upgrade, abandon_on_cancel=True)
+                except OSError as error:
+                    log.warning("cannot clean up after an interrupted package upgrade: %s", error)
 
     def _snapshot(self) -> tuple[bool, bool, set[str]]:
         node = self._cache.nodes.get(self._node)

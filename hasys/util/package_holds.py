@@ -1,6 +1,6 @@
 """The files that tell a node's agent that dpkg is running.
 
-The dpkg hook (:mod:`hasys.node.package_hook`) creates one file for dpkg and one for its front end, such as apt. A file
+The dpkg hook (:mod:`hasys.cli.package_hook`) creates one file for dpkg and one for its front end, such as apt. A file
 is named after its process and counts only while that process lives, so a hold ends even if dpkg is killed.
 """
 
@@ -44,6 +44,10 @@ class PackageHolds:
                 if process.alive:
                     ages.append(time.monotonic() - float(file.read_text()))
         return min(ages, default=None)
+
+    def pids(self) -> list[int]:
+        """Return the processes that have a hold, including those that have exited."""
+        return [process.pid for process in self._files()]
 
     def is_abandoned(self) -> bool:
         """Return whether holds are left although all of their processes have exited."""

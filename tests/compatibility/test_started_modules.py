@@ -37,6 +37,7 @@ def module_output(*argv: str) -> str:
         ("hasys.node.diagnostics_helper", "inventory monitor log"),
         ("hasys.node.diagnostics_helper log", "--follow"),
         ("hasys renew", ""),
+        ("hasys.cli.package_hook", "config begin end pids --frontend"),
     ],
 )
 def test_module_starts_and_accepts_its_arguments(command: str, accepted: str) -> None:

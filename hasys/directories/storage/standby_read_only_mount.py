@@ -2,7 +2,8 @@
 
 The read-only view stays mounted for as long as this node has a replica, even underneath the FUSE mount that the
 application uses. No program can therefore write to the replica itself when a worker dies. The next worker opens the
-directory past the view, which needs Linux 5.12.
+directory past the view, which needs Linux 5.12. While dpkg runs, a scratch layer covers the view
+(:mod:`hasys.directories.storage.scratch_layers`).
 """
 
 from __future__ import annotations
@@ -26,6 +27,8 @@ _READONLY, _NOSUID, _NODEV, _NOEXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
 _DETACH, _NOFOLLOW = 2, 8
 _INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
 _SOURCE = "hasys"
+SCRATCH_SOURCE = "hasys:scratch"
+"""The source of the overlay mount of a scratch layer."""
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
 """The system call numbers, which are the same on every architecture."""
 _AT_FDCWD, _EMPTY_PATH, _CLONE, _FROM_DESCRIPTOR = -100, 0x1000, 1, 4
@@ -40,6 +43,7 @@ def mount_view(path: str, hidden: bool) -> None:
     """
     if is_view_intact(path, hidden):
         return
+    detach_scratch_layer(path)
     if _find_hasys_mount(path) is None:
         # Other mount namespaces receive a new mount but no remount, so it must be read-only before it is attached.
         with _detached_bind_mount(path, readonly=True) as tree:
@@ -50,8 +54,23 @@ def mount_view(path: str, hidden: bool) -> None:
 
 def is_view_intact(path: str, hidden: bool) -> bool:
     """Return False if the read-only mount over a replicated directory has been unmounted or made writable."""
-    top = _find_hasys_mount(path)
+    top = _find_hasys_mount(path, below_scratch=True)
     return top is not None and not top.writable and (top.source == _SOURCE) == hidden
+
+
+def has_scratch_layer(path: str) -> bool:
+    """Return whether a scratch layer is the topmost mount at the path."""
+    return _is_scratch_layer(mount_table.mount_at(fuse.mount_table(), path))
+
+
+def detach_scratch_layer(path: str) -> None:
+    """Remove the scratch layer at the path, if there is one. Raises ``OSError``."""
+    if has_scratch_layer(path):
+        fuse.call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
+
+
+def _is_scratch_layer(mount: Mount | None) -> bool:
+    return mount is not None and (mount.type, mount.source) == ("overlay", SCRATCH_SOURCE)
 
 
 def is_write_protected(path: str) -> bool:
@@ -72,6 +91,7 @@ def restore_view(path: str, hidden: bool) -> None:
 
     Processes that have files open for writing can still write to them.
     """
+    detach_scratch_layer(path)
     if _find_hasys_mount(path, include_writable=True) is not None:
         with suppress(OSError):  # files are open for writing
             _remount_readonly(path)
@@ -90,6 +110,7 @@ def open_underlying_directory(path: str) -> tuple[int, int]:
 
     Other processes still see the view. Raises ``OSError``.
     """
+    detach_scratch_layer(path)
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
     visible, view = os.open(path, flags), _find_hasys_mount(path)
     if view is None:
@@ -121,6 +142,7 @@ def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> N
     uses such a file system, because it could then write to the directory underneath. With ``keep_view``, the read-only
     view stays. Raises ``OSError``.
     """
+    detach_scratch_layer(path)
     for _ in range(16):  # no mount is added meanwhile; the bound is only a precaution
         top = _find_hasys_mount(path)
         if top is None or (keep_view and not top.type.startswith("fuse") and top.source != _SOURCE):
@@ -235,14 +257,18 @@ def _check_real_location(path: str, own_paths: Iterable[str]) -> None:
             )
 
 
-def _find_hasys_mount(path: str, include_writable: bool = False) -> Mount | None:
+def _find_hasys_mount(path: str, include_writable: bool = False, below_scratch: bool = False) -> Mount | None:
     """Return the topmost mount at the path if hasys made it.
 
     The view is recognized as a bind mount of the directory onto itself. With ``include_writable``, it is also
-    recognized after it has been made writable.
+    recognized after it has been made writable. With ``below_scratch``, a scratch layer is ignored.
     """
     table = fuse.mount_table()
     top = mount_table.mount_at(table, path)
+    if top is not None and _is_scratch_layer(top):
+        if not below_scratch:
+            return top
+        top = mount_table.mount_at([m for m in table if m is not top], path)
     if top is None or top.type == "fuse.hasys" or (top.type, top.source) == ("tmpfs", _SOURCE):
         return top
     parent = next((m for m in table if m.id == top.parent), None)

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
+from hasys.directories.storage.scratch_layers import ScratchLayers
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 
@@ -33,6 +34,9 @@ def recorded_mount_paths(run_dir: Path) -> Mapping[str, tuple[str, ...]]:
 
 def unmount_all(run_dir: Path) -> None:
     """Remove every mount that the node's workers made. No worker may be running. The files stay as they are."""
+    with suppress(OSError):  # dpkg is running if it removes hasys.
+        for layer in ScratchLayers(run_dir).detach():
+            layer.discard()
     for group, paths in recorded_mount_paths(run_dir).items():
         sole_writer_tracking.release(run_dir, group, paths)
         for path in paths:

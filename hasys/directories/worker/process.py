@@ -25,6 +25,7 @@ from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.mount_watcher import MountWatcher
 from hasys.directories.storage.offline_change_scan import Finding
+from hasys.directories.storage.scratch_layers import OfferedDirectory, ScratchLayers
 from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
 from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSender, TlsLink, accept
 from hasys.directories.worker.primary_role import PrimaryRole
@@ -50,6 +51,7 @@ class Worker:
     def __init__(self, run_dir: Path, group: str) -> None:
         """Create the worker and its sockets. The caller must hold the group's lock."""
         self._run_dir = run_dir
+        self._scratch_layers = ScratchLayers(run_dir)
         self._loop = EventLoop()
         self._agent = AgentChannel(self._loop, control_socket_path(run_dir, group), self._on_agent_message)
         self._handoff_socket = bind_private_socket(handoff_socket_path(run_dir, group), socket.SOCK_DGRAM)
@@ -240,6 +242,7 @@ class Worker:
             return
         try:
             if self._opened is None:
+                self._scratch_layers.withdraw(settings.group)
                 self._opened = OpenReplica(
                     settings, self._loop, self._run_dir, self._on_disk_failed, self._on_layout_mismatch
                 )
@@ -248,6 +251,8 @@ class Worker:
         except (Refused, OSError) as e:
             self._retry_opening_replica(e)
             return
+        offered = (OfferedDirectory(settings.group, d.name, d.path, d.hidden) for d in settings.directories)
+        self._scratch_layers.offer(settings.group, offered)
         self._mount_watcher.start()
         opened = self._opened
         if opened.write_tracker.needs_external_change_scan:
@@ -459,6 +464,7 @@ class Worker:
         receiver.stop(msg("directory_replica.primary_replaced", "{node} is now the primary", node=opened.replica.node))
         receiver.back_up_staged_objects()
         assert self._settings is not None
+        self._scratch_layers.withdraw(self._settings.group)
         self._primary = PrimaryRole(self._settings, opened, self._loop, self._agent, self._exit, self._report_state)
         self._primary.begin(request)
 

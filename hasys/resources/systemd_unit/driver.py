@@ -31,7 +31,7 @@ from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, sig
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
-from hasys.resources.systemd_unit import unit_checks_and_drop_in
+from hasys.resources.systemd_unit import start_blocker, unit_checks_and_drop_in
 from hasys.resources.systemd_unit.systemctl import RELOAD_TIMEOUT_SECONDS, Systemctl, UnitStatus
 from hasys.v1 import objects_pb2
 
@@ -126,6 +126,7 @@ class SystemdService(Service):
         self._triggers = await self._triggers_of(status)
         enabled_triggers = [trigger["Id"] for trigger in self._triggers if unit_checks_and_drop_in.is_enabled(trigger)]
         self._save_unit_record(status)
+        start_blocker.allow(self._systemctl.runtime_dir, self._unit)  # The record keeps it from being blocked again.
         if status.is_exiting:
             await self._kill_leftover_processes()
         await self._systemctl.call("reset-failed", "--", self._unit)

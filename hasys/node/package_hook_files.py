@@ -1,0 +1,79 @@
+"""The configuration files that make dpkg and apt run the package hook (:mod:`hasys.cli.package_hook`).
+
+dpkg aborts if a hook fails, so the configured command limits the hook's time and ignores its exit status.
+"""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.util.files import PUBLIC_MODE, replace_file
+from hasys.util.package_holds import PackageHolds
+
+TIMEOUT_SECONDS = 60
+"""The longest time for which the hook can delay dpkg."""
+_MAX_LINE_CHARS = 1000
+"""dpkg refuses to run at all if a line of its configuration is much longer."""
+_HOOK_MODULE = "hasys.cli.package_hook"
+_HOOK_FILE = Path(__file__).parents[1] / "cli" / "package_hook.py"
+
+
+def render_files(config: NodeConfig) -> dict[str, str]:
+    """Return the content of the hook's configuration files, by path relative to /etc. Raises ``Refused``."""
+    # While hasys itself is upgraded or removed, its files may be missing. With DPKG_ROOT, dpkg changes another system.
+    run_dir, hook_file = shlex.quote(str(config.run_dir)), shlex.quote(str(_HOOK_FILE))
+    conditions = f"[ ! -w {run_dir} ] || [ ! -f {hook_file} ] || [ x${{DPKG_ROOT:+set}} != x ]"
+    program = shlex.join([sys.executable, "-P", "-m", _HOOK_MODULE, str(config.path)])
+
+    def command(arguments: str) -> str:
+        return f"{conditions} || timeout -s KILL {TIMEOUT_SECONDS} {program} {arguments} </dev/null || true"
+
+    if len(longest := command("end --frontend")) > _MAX_LINE_CHARS or '"' in longest or "\n" in longest:
+        raise Refused(msg("package_hook.unsuitable_path", "the path of hasys or of node.yaml is unsuitable for apt"))
+    note = f"Written by hasys for {config.name} of {config.cluster}. See 'hasys docs maintenance'."
+    dpkg_file, apt_file = _file_names(config)
+    return {
+        dpkg_file: f"# {note}\npre-invoke={command('begin $PPID')}\npost-invoke={command('end $PPID')}\n",
+        apt_file: f'// {note}\nDPkg::Post-Invoke {{ "{command("end --frontend")}"; }};\n',
+    }
+
+
+def install(config: NodeConfig, unit_dir: Path, on_warning: Callable[[str], None]) -> None:
+    """Write the files for a node that runs groups, if the machine has dpkg."""
+    etc = _etc_directory(unit_dir)
+    if etc is None or not config.me.runs_groups or not (etc / _file_names(config)[0]).parent.is_dir():
+        return
+    try:
+        for name, text in render_files(config).items():
+            if (etc / name).parent.is_dir():
+                replace_file(etc / name, text.encode(), PUBLIC_MODE)
+    except (OSError, Refused) as error:
+        on_warning(msg("package_hook.not_installed", "warning: cannot install the dpkg hook: {error}", error=error))
+
+
+def remove(config: NodeConfig, unit_dir: Path, on_progress: Callable[[str], None]) -> None:
+    """Remove the files, and end an upgrade in progress, such as the removal of hasys. Raises ``OSError``."""
+    if (etc := _etc_directory(unit_dir)) is None:
+        return
+    for name in _file_names(config):
+        (etc / name).unlink(missing_ok=True)
+    if pids := PackageHolds(config.run_dir).pids():
+        from hasys.reconciler.package_upgrades import PackageUpgrade
+
+        PackageUpgrade(config, on_progress).end(pids)
+
+
+def _file_names(config: NodeConfig) -> tuple[str, str]:
+    # apt runs its hooks in the order of the names. needrestart restarts services from 99needrestart.
+    return f"dpkg/dpkg.cfg.d/hasys-{config.instance}", f"apt/apt.conf.d/99zz-hasys-{config.instance}"
+
+
+def _etc_directory(unit_dir: Path) -> Path | None:
+    """Return the /etc that contains ``unit_dir``, or None if the units are written somewhere else."""
+    return unit_dir.parent.parent if unit_dir.parts[-3:] == ("etc", "systemd", "system") else None

@@ -1,0 +1,47 @@
+"""Keep the maintainer scripts of packages from starting a group's unit on a node where the group does not run.
+
+Such a service would use a scratch layer or an unmounted disk instead of the group's data. A drop-in makes each start
+depend on the absence of a marker file. systemd then skips the start and reports success, so the script continues. A
+failover only has to remove the marker, which needs no reload of systemd.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+DROP_IN_NAME = "zzz-hasys-upgrade.conf"
+_MARKER_NAME = "hasys.upgrade"
+
+
+def block(runtime_dir: Path, unit: str, owner: str) -> bool:
+    """Block starts of a unit for the node ``owner``, and return whether systemd must reload. Raises ``OSError``."""
+    directory = runtime_dir / f"{unit}.d"
+    directory.mkdir(mode=0o755, exist_ok=True)
+    (directory / _MARKER_NAME).touch()
+    if (directory / DROP_IN_NAME).exists():
+        return False
+    condition = f"ConditionPathExists=!%t/systemd/system/{directory.name}/{_MARKER_NAME}"
+    (directory / DROP_IN_NAME).write_text(f"{_header(owner)}[Unit]\n{condition}\n")
+    return True
+
+
+def allow(runtime_dir: Path, unit: str) -> None:
+    """Allow starts of a unit again."""
+    with suppress(OSError):  # If the marker stays, the start fails with an explanation.
+        (runtime_dir / f"{unit}.d" / _MARKER_NAME).unlink()
+
+
+def remove_all(runtime_dir: Path, owner: str) -> bool:
+    """Remove every drop-in of the node ``owner``, and return whether systemd must reload. Raises ``OSError``."""
+    files = [file for file in runtime_dir.glob(f"*.d/{DROP_IN_NAME}") if file.read_text().startswith(_header(owner))]
+    for file in files:
+        file.with_name(_MARKER_NAME).unlink(missing_ok=True)
+        file.unlink()
+        with suppress(OSError):  # The unit has other drop-ins.
+            file.parent.rmdir()
+    return bool(files)
+
+
+def _header(owner: str) -> str:
+    return f"# Made by hasys ({owner}): dpkg is running, and the group of this service is on another node.\n"
