@@ -89,6 +89,8 @@ class ServiceProfile:
     listeners: tuple[Listener, ...] = ()
     config_directories: tuple[str, ...] = ()
     data_directories: tuple[str, ...] = ()
+    excluded: tuple[str, ...] = ()
+    """The paths within the directories that stay local to each node."""
     written_files: tuple[str, ...] = ()
     """The files in the data directories that the service has open for writing."""
     files: tuple[SingleFile, ...] = ()

@@ -41,7 +41,7 @@ _UNROUTE_REPLIES = (
 
 def default_group_name(unit: str) -> str:
     """Return the name of a unit as a valid group name."""
-    return _to_label(unit.removesuffix(".service"))[:40].strip("-")
+    return _to_label(unit.removesuffix(".service").removesuffix(".socket"))[:40].strip("-")
 
 
 def udp_ports_without_reply_address(profile: ServiceProfile) -> list[int]:
@@ -97,7 +97,13 @@ _Member = tuple[str, str, dict[str, Any]]
 def _storage(profile: ServiceProfile, group: str, source: str, both_may_write: bool) -> Iterator[_Member]:
     for role, paths in (("config", profile.config_directories), ("data", profile.data_directories)):
         for number, path in enumerate(paths, 1):
-            spec = {"path": path, "firstCopy": source, **({"bothMayWrite": True} if both_may_write else {})}
+            spec: dict[str, Any] = {
+                "path": path,
+                "firstCopy": source,
+                **({"bothMayWrite": True} if both_may_write else {}),
+            }
+            if excluded := [name.removeprefix(f"{path}/") for name in profile.excluded if name.startswith(f"{path}/")]:
+                spec["exclude"] = excluded
             yield "ReplicatedDirectory", _numbered(f"{group}-{role}", number), spec
     for number, file in enumerate(profile.files, 1):
         # With its content in the manifest, the file cannot be taken from a node that has the package's default.

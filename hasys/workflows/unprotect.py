@@ -54,7 +54,7 @@ async def plan_unprotect(cluster: Client, name: str) -> UnprotectPlan:
                 )
             )
         await _check_no_dependents(cluster, name, list(groups.values()))
-        plan = _describe_group(group, (await cluster.list("", name)).objects)
+        plan = describe_group(group, (await cluster.list("", name)).objects)
     if plan.handback.holder not in await reachable_servers(cluster):
         raise Refused(
             msg(
@@ -128,7 +128,8 @@ def find_holder(group: pb.Group) -> str:
     return next(iter(primaries), status.assignment.node or status.assignment.last_node or nodes[0])
 
 
-def _describe_group(group: pb.Group, objects: Sequence[pb.Object]) -> UnprotectPlan:
+def describe_group(group: pb.Group, objects: Sequence[pb.Object]) -> UnprotectPlan:
+    """Return the plan for a group with the given objects. Raises :class:`Refused` if its data is on a disk."""
     resources = _in_start_order([obj for obj in objects if unwrap_resource(obj) is not None])
     holder, name = find_holder(group), group.metadata.name
     if not group.status.directories.writer and not any(record.primary for record in group.status.copies.values()):
@@ -222,10 +223,19 @@ async def _stop_group(cluster: Client, name: str, timeout: float) -> None:
 
 
 async def _load_handback(cluster: Client, name: str) -> Handback:
-    """Return the unfinished handback of a deleted group. Raises :class:`NotFound` if no reachable node has one."""
-    for node in await reachable_servers(cluster):
-        if handback := await run_service_step(cluster, node, "load", name, Handback | None):
-            assert isinstance(handback, Handback)
+    """Return the unfinished handback of a deleted group. Raises :class:`NotFound` if no reachable node has one.
+
+    A record is obsolete if the holder has removed its own, which it does last, or if a group has the unit again.
+    """
+    reachable = await reachable_servers(cluster)
+    claimed = {obj.systemd_unit.spec.unit for obj in (await cluster.list("SystemdUnit")).objects}
+    for node in reachable:
+        handback: Handback | None = await run_service_step(cluster, node, "load", name, Handback | None)
+        if (
+            handback
+            and (handback.holder == node or handback.holder not in reachable)
+            and claimed.isdisjoint(handback.units)
+        ):
             return handback
     raise NotFound(msg("unprotect.group_not_found", "there is no group {group}; 'hasys status' lists them", group=name))
 

@@ -13,10 +13,13 @@ from hasys.node.protection.programs import query
 from hasys.workflows.per_site_virtual_ips import VirtualAddress, parse_virtual_address
 
 
-def complete_address(text: str, local_addresses: Iterable[str] | None = None) -> VirtualAddress:
+def list_local_addresses() -> list[str]:
+    """Return the addresses of this machine, with their prefix lengths."""
+    return re.findall(r"inet6? (\S+/\d+)", query("ip", "-oneline", "address", "show", "scope", "global"))
+
+
+def complete_address(text: str, local_addresses: Iterable[str]) -> VirtualAddress:
     """Parse an address. Without a prefix length, it gets that of this machine's network that contains it."""
-    if local_addresses is None:
-        local_addresses = re.findall(r"inet6? (\S+/\d+)", query("ip", "-oneline", "address", "show", "scope", "global"))
     with suppress(ValueError):
         address = ip_address(text)
         networks = (ip_interface(local).network for local in local_addresses)

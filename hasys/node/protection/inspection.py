@@ -21,6 +21,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Account, Findings, Listener, Prerequisites, ServiceProfile, SingleFile
 from hasys.node.protection import obstacles, processes
+from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.packages import PackageDatabase, open_package_database
 from hasys.node.protection.path_selection import PathEvidence, PathSelection, PathSelector, find_paths, is_within
 from hasys.node.protection.prerequisites import fingerprint
@@ -141,9 +142,10 @@ def inspect_service(
         )
         for path in sorted(local_files)
     )
+    hosts = [socket.gethostname().partition(".")[0], *(text.partition("/")[0] for text in list_local_addresses())]
     found = (
         *obstacles.check_listeners(unit, listeners, selection.settings),
-        *obstacles.check_host_name(unit, contents, socket.gethostname()),
+        *obstacles.check_host_name(unit, contents, hosts),
     )
     return ServiceProfile(
         unit=unit,
@@ -155,6 +157,7 @@ def inspect_service(
         written_files=tuple(
             sorted(path for path in facts.written_files if is_within(path, selection.data_directories))
         ),
+        excluded=tuple(sorted(selection.excluded)),
         files=tuple(files),
         sockets=tuple(trigger["Id"] for trigger in sockets),
         unsupervised_program=facts.names[0] if status["MainPID"] == "0" and facts.names else "",
@@ -284,7 +287,7 @@ def _find_socket_units(status: UnitStatus) -> list[UnitStatus]:
 def _list_custom_unit_files(units: Iterable[UnitStatus], packages: PackageDatabase) -> Iterator[str]:
     """Yield the unit files and drop-ins that the administrator wrote."""
     for status in units:
-        for path in (status["FragmentPath"], *status.get_list("DropInPaths")):
+        for path in (status["FragmentPath"], status["SourcePath"], *status.get_list("DropInPaths")):
             is_generated = path.startswith("/run/") or "hasys" in os.path.basename(path)
             if path and not is_generated and not packages.owners([path]):
                 yield path

@@ -48,12 +48,13 @@ def _find_settings(settings: Iterable[tuple[str, str]], hosts: Iterable[str]) ->
     return list(islice(dict.fromkeys(found), MAX_LOCATIONS))
 
 
-def check_host_name(unit: str, paths: Iterable[str], host_name: str) -> Iterator[str]:
-    """Yield an obstacle if the data is stored under a node name such as rabbit@n1.
+def check_host_name(unit: str, paths: Iterable[str], hosts: Iterable[str]) -> Iterator[str]:
+    """Yield an obstacle if the data is stored under a node name such as rabbit@n1 or emqx@192.0.2.11.
 
-    On another machine, such a service ignores the replica and starts empty, without an error.
+    ``hosts`` are the short name and the addresses of this machine. On another machine, such a service ignores the
+    replica and starts empty, without an error.
     """
-    pattern = re.compile(rf"[\w-]+@{re.escape(host_name.partition('.')[0])}(\.[\w.-]+)?")
+    pattern = re.compile(rf"[\w-]+@({'|'.join(map(re.escape, hosts))})(\.[\w.-]+)?")
     if path := next((path for path in paths if pattern.fullmatch(os.path.basename(path)) and os.path.isdir(path)), ""):
         yield msg(
             "protect.data_named_after_host",

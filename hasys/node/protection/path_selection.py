@@ -29,7 +29,7 @@ _DATA_PARENTS = (
 _STATE_PARENTS = ("/var/lib", "/var/spool", "/var/opt", "/srv")
 _VOLATILE = ("/dev", "/proc", "/run", "/sys", "/tmp", "/var/tmp", "/var/log/journal")  # noqa: S108  # Only compared.
 _SOFTWARE = (
-    "/bin", "/boot", "/lib", "/lib64", "/sbin", "/snap",
+    "/bin", "/boot", "/etc/init.d", "/etc/rc.d", "/lib", "/lib64", "/sbin", "/snap",
     "/usr/bin", "/usr/lib", "/usr/lib64", "/usr/libexec", "/usr/sbin", "/usr/share",
     "/usr/local/bin", "/usr/local/lib", "/usr/local/libexec", "/usr/local/sbin", "/usr/local/share",
 )  # fmt: skip
@@ -69,6 +69,8 @@ class PathSelection:
     config_directories: set[str] = field(default_factory=set)
     data_directories: set[str] = field(default_factory=set)
     files: set[str] = field(default_factory=set)
+    excluded: set[str] = field(default_factory=set)
+    """The skipped paths that lie within a selected directory."""
     dependencies: set[str] = field(default_factory=set)
     """The paths that the service reads and that belong to something else."""
     unreplicated: set[str] = field(default_factory=set)
@@ -117,6 +119,10 @@ class PathSelector:
         evidence, selection = self._evidence, self._selection
         for path in self._existing((*self._conventional_paths(), *evidence.packaged)):
             self._consider_by_name(path)
+        for path in self._conventional_paths():
+            if is_within(path, _STATE_PARENTS) and self._at(path).is_symlink():  # The data was moved to another disk.
+                for target in self._existing([path]):
+                    self._consider_data(target)
         for path in self._existing(evidence.created):
             if is_within(path, ("/srv",)):
                 self._consider_data(path)
@@ -147,7 +153,7 @@ class PathSelector:
 
     def _consider_declared(self, path: str) -> None:
         entry = _entry_below(path, (*_SHARED_CONFIG_DIRECTORIES, *_CONFIG_PARENTS))
-        if entry and not self._is_foreign(entry):
+        if entry and not is_within(entry, _SOFTWARE) and not self._is_foreign(entry):
             self._add(entry)
         elif is_within(path, _CONFIG_PARENTS) or not self._is_directory(path):
             self._selection.dependencies.add(path)
@@ -236,6 +242,7 @@ class PathSelector:
         selection.config_directories &= outermost
         selection.data_directories &= outermost
         selection.files = {path for path in selection.files if not is_within(path, (*outermost, *skipped))}
+        selection.excluded = {path for path in skipped if is_within(path, outermost)}
         covered = (*outermost, *selection.files, *skipped)
         selection.unreplicated = {path for path in selection.unreplicated if not is_within(path, covered)}
         selection.dependencies = {

@@ -129,7 +129,7 @@ def _check_files(needed: Prerequisites) -> Iterator[str]:
             command = f"scp -p {shlex.quote(f'{needed.source}:{path}')} {shlex.quote(path)}"
             if not os.path.isdir(directory := os.path.dirname(path)):
                 command = f"mkdir -p {shlex.quote(directory)} && {command}"
-            if "/systemd/" in path:
+            if "/systemd/" in path or "/init.d/" in path:
                 command += " && systemctl daemon-reload"
             yield msg(
                 "protect.file_differs",

@@ -25,7 +25,7 @@ from hasys.modules import templates
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Module
 from hasys.node.protection import inspection
-from hasys.node.protection.address import complete_address
+from hasys.node.protection.address import complete_address, list_local_addresses
 from hasys.node.protection.module_choice import choose_module, find_data_outside
 from hasys.util.files import create_and_sync_file
 from hasys.workflows import modules, service_manifest
@@ -139,7 +139,7 @@ def _choose_address(text: str, profile: ServiceProfile, *, is_required: bool) ->
         if not proposal.can_prompt():
             raise Refused(msg("protect.address_required", "add --address with an unused address for the clients"))
         text = click.prompt(translate(msg("protect.address_prompt", "Unused address for the clients (virtual IP)")))
-    return complete_address(text) if text else None
+    return complete_address(text, list_local_addresses()) if text else None
 
 
 def _protect_without_module(request: _Request) -> None:
@@ -261,10 +261,12 @@ def _is_confirmed(request: _Request, manifest: str) -> bool:
 
 def _apply_or_roll_back(request: _Request, apply: Callable[[], None]) -> None:
     """Call ``apply``. If it fails or is interrupted, return the service to systemd."""
+    unit, group = request.profile.unit, request.group
+    # The prompt may have waited for long, and a rollback must not delete a group that another user has created since.
+    run_with_client(lambda cluster: workflow.check_not_protected(cluster, unit, group))
     try:
         apply()
     except (HasysError, OSError, KeyboardInterrupt) as error:
-        unit, group = request.profile.unit, request.group
         cause = str(error) or msg("protect.interrupted", "interrupted")
         try:
             warn(msg("protect.rolling_back", "returning {unit} to systemd", unit=unit))
