@@ -30,6 +30,8 @@ class Service:
     """Succeeds if the service returns the record, or applies its administrator's settings if it stores nothing."""
     write: str = ""
     """Stores a record. It is empty if the clients of the service store nothing on disk."""
+    recommended: tuple[str, ...] = ()
+    """The recommended packages without which the default configuration does not work."""
     advice: str = ""
     """The text with which ``hasys protect`` is expected to refuse the service."""
     remedy: str = ""
@@ -92,7 +94,7 @@ SERVICES = (
     Service(
         "tinyproxy", "tinyproxy",
         "printf 'Allow 192.0.2.0/24\\nBasicAuth app secret\\n' >>/etc/tinyproxy/tinyproxy.conf",
-        f"{_CURL} -x http://app:secret@$HOST:8888 {ORIGIN_URL}",
+        f"{_CURL} -x http://app:secret@$HOST:8888 {ORIGIN_URL} | grep 'Directory listing'",
     ),
     Service(
         "beanstalkd", "beanstalkd",
@@ -106,6 +108,7 @@ SERVICES = (
         "printf 'server:\\n interface: 0.0.0.0\\n access-control: 192.0.2.0/24 allow\\n"
         " local-data: \"till.shop.example A 192.0.2.77\"\\n' >/etc/unbound/unbound.conf.d/shop.conf",
         f"{_DIG} till.shop.example | grep -x 192.0.2.77",
+        recommended=("dns-root-data",),
     ),
     Service(
         "slapd", "slapd",

@@ -71,7 +71,7 @@ class Trial:
 
 @pytest.mark.parametrize("services", BATCHES, ids=lambda services: f"from-{services[0].package}")
 def test_service_answers_with_its_data_after_power_loss(servers: Servers, services: Sequence[Service]) -> None:
-    packages = [service.package for service in services]
+    packages = [name for service in services for name in (service.package, *service.recommended)]
     servers.boot("n1", "n2", software=packages, native_directories=REPLICABLE_DIRECTORIES)
     servers.boot("w", software=CLIENT_PACKAGES)
     servers["w"].run("systemd-run python3 -m http.server 8000 --directory /usr/share/doc")
