@@ -14,7 +14,7 @@ _START_STOP_HINT = msg(
 COMMAND_SUGGESTIONS = {
     "create": msg(
         "command_hint.create",
-        "use 'hasys module install MODULE' to protect a service, or 'hasys apply -f FILE' for a manifest",
+        "use 'hasys protect UNIT' to protect a service, or 'hasys apply -f FILE' for a manifest",
     ),
     **dict.fromkeys(("replace", "patch", "set", "config"), _APPLY_HINT),
     "explain": msg(

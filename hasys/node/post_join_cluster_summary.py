@@ -69,8 +69,7 @@ def _describe_ready_cluster(cluster: str, status: api.StatusResponse) -> str:
         return ready
     next_step = msg(
         "join.next_step",
-        "Next, on the server that runs your service: hasys module install MODULE "
-        "('hasys module list' shows the modules)",
+        "Next, on the server that runs your service: hasys protect UNIT",
     )
     return concat(ready, ". ", next_step)
 

@@ -51,8 +51,8 @@ def apply(
     object. If an address or a disk moves from one group to another, the new owner is stored after the previous node has
     released it.
 
-    The recommended way to protect a service is 'hasys module install'. Write and apply a manifest if no module fits, or
-    to keep the configuration in version control.
+    The recommended way to protect a service is 'hasys protect'. Write and apply a manifest for a program without a
+    systemd unit, or to keep the configuration in version control.
     """
     if not (files or names):
         raise click.UsageError(msg("cli_apply.no_input", "no manifest given; use -f FILE, or -f - for standard input"))

@@ -90,7 +90,7 @@ def status(name: str, output: str) -> None:
         print_message(
             msg(
                 "cli_directory.none",
-                "no replicated directories; 'hasys module install MODULE' replicates the data of a service, and "
+                "no replicated directories; 'hasys protect UNIT' replicates the data of a service, and "
                 "'hasys new directory' any other directory",
             )
         )

@@ -42,7 +42,7 @@ def import_() -> None:
     The manifests are printed and not applied. Settings that could not be translated are listed in a comment at the top
     and on stderr. Check the result with 'hasys apply --dry-run -f FILE'.
 
-    The recommended way to protect a service is 'hasys module install'. Use this command only to migrate a configuration
+    The recommended way to protect a service is 'hasys protect'. Use this command only to migrate a configuration
     from keepalived or HA_SYS.
     """
 

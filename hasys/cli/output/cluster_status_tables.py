@@ -56,7 +56,7 @@ def render_status(
         parts += [make_table(columns, rows, optional=("FAILOVER",))]
     else:
         placeholder = (
-            msg("status_view.no_groups_yet", "no groups yet; create one with 'hasys module install MODULE'")
+            msg("status_view.no_groups_yet", "no groups yet; create one with 'hasys protect UNIT'")
             if status.cluster.quorum
             else msg("status_view.no_groups_known", "no groups are known to this member")
         )

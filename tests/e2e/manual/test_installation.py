@@ -57,8 +57,8 @@ def test_install_behind_firewalls(servers: Servers, page: Reader) -> None:
     servers["n1"].run("test -f /etc/hasys/shop/ca/ca.key")
     page.outputs.append(run(servers, "n1", "hasys invite n2"))
     assert has_message(page.run_through("n2# hasys join"), "join.cluster_not_ready")
-    assert "hasys module install" in page.run_through("w# hasys join")
-    assert "hasys module install" in page.run_through("hasys status")
+    assert "hasys protect" in page.run_through("w# hasys join")
+    assert "hasys protect" in page.run_through("hasys status")
     page.run_rest()
     assert node_states(servers) == {"n1": "Ready", "n2": "Ready", "w": "Ready"}
 
@@ -180,13 +180,10 @@ def test_uninstall(servers: Servers, page: Reader) -> None:
     assert servers.wait_success("n1", ORDERS).split() == ["keyboard"]
     active = servers.wait_redundant("db")["active"]
 
-    page.run_through("hasys delete group web")
-    run(servers, "n1", "hasys delete group db")
     page.run_until("n1# apt purge")
     assert servers.get(WEB) == ""
     assert "0 loaded units" in page.run_rest()
     for machine in servers.machines.values():
         machine.run("test ! -e /etc/hasys && test ! -e /usr/lib/hasys && ! ls /etc/systemd/system | grep hasys")
-    run(servers, active, "pg_ctlcluster 15 main start")
     update = "update orders set item = upper(item) returning item"
     assert "KEYBOARD" in run(servers, active, f"""cd / && su postgres -c "psql -c '{update}'" """)

@@ -93,8 +93,6 @@ def test_postgresql(servers: Servers, page: Reader, method: str) -> None:
     page.run_through("n1# apt upgrade")
     assert _orders(servers) == ["keyboard", "monitor", "mouse"]
 
-    page.run_through("hasys delete group")
-    _wait_until_released(servers, "n2")
     page.run_rest()
     count = n2.run(f"{LOCAL_PSQL} shop -q -c \"insert into orders values ('cable')\" -c 'select count(*) from orders'")
     assert count.output.strip() == "4"

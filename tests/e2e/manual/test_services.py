@@ -49,9 +49,11 @@ def _orders(servers: Servers, address: str, machine: str = "n2") -> list[str]:
 @pytest.mark.page("guides/protect-a-service.md")
 def test_protect_a_service(servers: Servers, page: Reader) -> None:
     address = "192.0.2.125"
-    page.run_through("--out preview.yaml")
-    servers["n1"].run("test -s preview.yaml && systemctl is-active mariadb && systemctl is-enabled mariadb")
-    page.run_through("hasys module install mariadb")
+    refusal = run_inline(servers, "n1", f"hasys protect mariadb --address {address} --yes", status=1)
+    expect_phrases(page, refusal, "/etc/mysql/mariadb.conf.d/50-server.cnf:", "apt install mariadb-server")
+    page.run_through("--dry-run")
+    servers["n1"].run("systemctl is-active mariadb && systemctl is-enabled mariadb")
+    page.run_through("hasys protect mariadb")
     assert _orders(servers, address) == ["keyboard"]
 
     servers.wait_redundant("crm")
@@ -64,14 +66,14 @@ def test_protect_a_service(servers: Servers, page: Reader) -> None:
 
     _protect_web_server(servers, page)
 
-    for name in ("n1", "n2"):
-        servers.write(name, "/etc/systemd/system/myapp.service", MYAPP_UNIT)
+    servers.write("n1", "/etc/systemd/system/myapp.service", MYAPP_UNIT)
     servers["n1"].run("echo 'my page' >/srv/myapp/index.html && systemctl enable --now myapp")
-    page.run_through("hasys module install mirror")
+    page.run_through("hasys protect myapp")
     servers.wait_redundant("myapp")
     run_inline(servers, "n1", "hasys switchover myapp --to n2")
     servers.wait_page("http://192.0.2.124:8000/", "my page")
 
+    page.run_through("hasys module show")
     for step in ("n1# apt install -y drbd-utils", "n2# apt install -y drbd-utils", "data=volume"):
         page.skip(step, "the lab's kernel has no DRBD; tests/e2e/vm covers volumes")
 
@@ -82,13 +84,16 @@ def test_protect_a_service(servers: Servers, page: Reader) -> None:
     assert _orders(servers, "192.0.2.11") == ["keyboard", "mouse"]
     assert servers["n2"].run(f"ping -c 1 -W 1 {address}", check=False).status != 0
     assert servers["n1"].run("systemctl show --value -p Restart mariadb").output.strip() != "no"
+    servers["n1"].run("systemctl is-enabled mariadb")
+    servers["n2"].run("! systemctl is-enabled mariadb && ! systemctl is-active mariadb")
+    servers["n2"].run("test -f /var/lib/mysql/shop/orders.ibd -a ! -e /run/systemd/system/mariadb.service.d")
 
 
 def _protect_web_server(servers: Servers, page: Reader) -> None:
     url = "http://192.0.2.126/"
     run_inline(servers, "n1", "apt install -y nginx")
     servers.write("n1", "/var/www/html/index.html", "written before the installation")
-    page.run_through("hasys module install website")
+    page.run_through("hasys protect nginx")
     assert servers.get(url) == "written before the installation"
 
     servers.wait_redundant("www")

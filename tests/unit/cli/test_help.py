@@ -57,7 +57,7 @@ def test_overview_begins_with_first_steps_and_ends_with_manual(
     monkeypatch.setenv("HASYS_LANG", language)
     text = hasys("--help").stdout
     names = re.findall(r"^  ([a-z][a-z-]*)  ", text, re.M)
-    assert names[:7] == ["demo", "doctor", "init", "join", "module", "status", "switchover"]
+    assert names[:7] == ["demo", "doctor", "init", "join", "protect", "status", "switchover"]
     assert names == list(COMMANDS)
     assert "'hasys docs" in text.split("\n\n")[-1]
     assert max(len(line.encode("euc_kr")) for line in text.splitlines()) <= 80  # EUC-KR has one byte per column.
@@ -67,5 +67,5 @@ def test_overview_begins_with_first_steps_and_ends_with_manual(
 @pytest.mark.parametrize(
     "command", ["new", "new postgresql", "new mariadb", "new directory", "apply", "import", "volume create"]
 )
-def test_other_ways_to_protect_a_service_point_to_modules(hasys: Run, command: str) -> None:
-    assert "'hasys module install'" in " ".join(hasys(*command.split(), "--help").stdout.split())
+def test_other_ways_to_protect_a_service_point_to_the_recommended_one(hasys: Run, command: str) -> None:
+    assert "'hasys protect'" in " ".join(hasys(*command.split(), "--help").stdout.split())

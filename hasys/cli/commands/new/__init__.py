@@ -25,8 +25,8 @@ APPLY_TIMEOUT_SECONDS = 600.0
 def new() -> None:
     """Prepare a service and write the manifest for it.
 
-    The recommended way to protect a service is 'hasys module install'. Use these commands if you want to maintain the
-    manifest yourself, or need an option that the module lacks.
+    The recommended way to protect a service is 'hasys protect'. Use these commands if you want to maintain the
+    manifest yourself, or need an option that it lacks.
     """
 
 
@@ -78,7 +78,7 @@ def postgresql(
     servers and kept in sync, so that the loss of a server loses no acknowledged commit. The command writes a manifest;
     nothing changes until you apply it. It prompts for values that no option provides.
 
-    The recommended way to protect a service is 'hasys module install'. Use this command for a read-only address, an
+    The recommended way to protect a service is 'hasys protect'. Use this command for a read-only address, an
     empty shared disk, or a manifest that you maintain.
     """
     if os.geteuid() != 0:
@@ -134,7 +134,7 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
 
     Run this command as root on the server where the volume's group is running.
 
-    The recommended way to protect a service is 'hasys module install'. Use this command for a new database on a volume
+    The recommended way to protect a service is 'hasys protect'. Use this command for a new database on a volume
     that 'hasys volume create' has created.
     """
     if os.geteuid() != 0:
@@ -173,7 +173,7 @@ def new_directory(
     Run this command as root on the server that has the files to keep. The command writes a manifest; nothing changes
     until you apply it.
 
-    The recommended way to protect a service is 'hasys module install'. Use this command for a directory without a
+    The recommended way to protect a service is 'hasys protect'. Use this command for a directory without a
     service, or for a manifest that you maintain.
     """
     if os.geteuid() != 0:

@@ -126,8 +126,8 @@ def create(
     The volume NAME gets a replica on both nodes of GROUP. Both nodes are checked before anything changes, and a disk
     that is not empty is refused. If the command is interrupted, run it again to resume.
 
-    The recommended way to protect a service is 'hasys module install'. With --set data=volume, it also creates the
-    volume. Use this command for a group whose manifest you maintain.
+    The recommended way to protect a service is 'hasys protect'. With a module and --set data=volume, it also creates
+    the volume. Use this command for a group whose manifest you maintain.
     """
     from hasys.workflows.volumes.create import VolumeRequest
     from hasys.workflows.volumes.create import create as make
