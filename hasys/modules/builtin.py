@@ -25,7 +25,7 @@ def find_shared_part(name: str) -> Module | None:
     """Return the part called ``name``, or None. A part holds parameters and objects that several modules share."""
     directory = LIBRARY_DIR / "parts" / name
     return (
-        parse_module(signed_archive.read_module_files(directory), name)
+        parse_module(signed_archive.read_module_files(directory), name, is_part=True)
         if check_label(name) == "" and directory.is_dir()
         else None
     )

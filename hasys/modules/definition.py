@@ -27,11 +27,14 @@ those nodes, and the module from which the group was created.
 _NAME_PATTERN = re.compile(r"[a-z][a-z0-9-]{0,40}")
 _VERSION_PATTERN = re.compile(r"[0-9A-Za-z][0-9A-Za-z.+~-]{0,40}")
 _ALLOWED_FIELDS = {
-    "module": {"name", "version", "title", "about", "needs", "parameters", "notes", "proven", "include", "prepare"},
-    "parameter": {"name", "type", "title", "help", "default", "find", "of", "when", "optional"},
+    "module": {
+        "name", "version", "title", "about", "needs", "listens", "parameters", "notes", "proven", "include", "prepare",
+    },
+    "parameter": {"name", "type", "title", "help", "default", "find", "of", "when", "optional", "advanced"},
     "need": {"test", "else", "when"},
-    "step": {"run", "when"},
-}
+    "listener": {"port", "addresses", "setting", "when"},
+    "step": {"run", "undo", "undo-if", "when"},
+}  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,11 +55,13 @@ class Parameter:
     """The values that other parameters must have for this parameter to apply."""
     optional: bool = False
     """Whether the value may be empty."""
+    advanced: bool = False
+    """Whether the parameter takes its detected or default value without a prompt."""
 
     def parse(self, text: str) -> Value:
         """Parse a value. Raises ``Refused`` with the problem and the expected format."""
         if not text and self.optional:
-            return ""
+            return [] if self.type == "list" else ""
         if not text:
             raise Refused(msg("module_parameter.required", "a value is required"))
         if self.type != "choice":
@@ -83,11 +88,30 @@ class Requirement:
 
 
 @dataclass(frozen=True, slots=True)
+class Listener:
+    """A TCP port at which clients must reach the service through the virtual IP."""
+
+    port: str
+    addresses: tuple[str, ...] = ()
+    """A command that prints the addresses on which the service is configured to listen, and the files that say so.
+
+    Without it, the sockets of the running service decide.
+    """
+    setting: str = ""
+    """The line of configuration that makes the service reachable."""
+    when: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
 class PrepareStep:
     """A command that runs on every node just before the objects are applied. ``<name>`` stands for a parameter."""
 
     run: tuple[str, ...]
     when: Mapping[str, str] = field(default_factory=dict)
+    undo: tuple[str, ...] = ()
+    """The command that reverts the step if the installation fails."""
+    undo_if: tuple[str, ...] = ()
+    """A command that runs before anything changes. ``undo`` applies only to the nodes on which it succeeds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +134,7 @@ class Module:
     """
     files: Mapping[str, str]
     """The text of each file, by name."""
+    listeners: tuple[Listener, ...] = ()
 
 
 def is_condition_met(when: Mapping[str, str], values: Mapping[str, str]) -> bool:
@@ -124,12 +149,13 @@ def is_condition_met(when: Mapping[str, str], values: Mapping[str, str]) -> bool
 
 
 def parse_module(
-    files: Mapping[str, str], source: str, find_part: Callable[[str], Module | None] = lambda name: None
-) -> Module:
+    files: Mapping[str, str], source: str, find_part: Callable[[str], Module | None] = lambda name: None, *,
+    is_part: bool = False,
+) -> Module:  # fmt: skip
     """Parse a module from the texts of its files. Raises ``Refused`` with all errors.
 
     ``source`` names the module in messages. ``find_part`` looks up the modules that it includes, whose parameters and
-    objects follow its own.
+    objects follow its own. The parameters of a part can depend on those of the module that includes it.
     """
     for name in (MODULE_FILE, OBJECTS_FILE):
         if name not in files:
@@ -146,7 +172,7 @@ def parse_module(
     except yaml.YAMLError as e:
         raise Refused(f"{source}/{MODULE_FILE}: {' '.join(str(e).split())}") from None
     parser = _ModuleParser(find_part)
-    module = parser.parse_module(document, files)
+    module = parser.parse_module(document, files, is_part=is_part)
     if parser.errors:
         raise Refused(join_texts("\n", (f"{source}/{MODULE_FILE}: " + fault for fault in parser.errors)))
     return module
@@ -159,7 +185,7 @@ class _ModuleParser:
         self.errors: list[str] = []
         self._find_part = find_part
 
-    def parse_module(self, raw: object, files: Mapping[str, str]) -> Module:
+    def parse_module(self, raw: object, files: Mapping[str, str], *, is_part: bool) -> Module:
         fields = self.expect_mapping(raw, "", "module")
         name = self.expect_match(
             fields, "name", _NAME_PATTERN, msg("module_definition.name_format", "lower-case letters, digits and '-'")
@@ -175,7 +201,9 @@ class _ModuleParser:
         parameters += tuple(
             inherited for part in included for inherited in part.parameters if inherited.name not in own
         )
+        parameters = _order_by_conditions(parameters)
         names = {parameter.name for parameter in parameters}
+        listeners = tuple(self.parse_listeners(fields.get("listens", []), names))
         requirements = tuple(self.parse_requirements(fields.get("needs", []), names))
         requirements += tuple(requirement for part in included for requirement in part.requirements)
         steps = tuple(self.parse_prepare_steps(fields.get("prepare", []), names)) + tuple(
@@ -183,11 +211,11 @@ class _ModuleParser:
         )
         files = {name: text for part in included for name, text in part.files.items()} | dict(files)
         files[OBJECTS_FILE] = "---\n".join([files[OBJECTS_FILE], *(part.files[OBJECTS_FILE] for part in included)])
-        for parameter in parameters:
+        for parameter in () if is_part else parameters:
             self.check_condition_parameters(parameter.when, f"parameters: {parameter.name}: when", names)
         title, about, notes = (self.parse_localized(fields, key) for key in ("title", "about", "notes"))
         proven = fields.get("proven") is True
-        return Module(name, version, title, about, parameters, requirements, steps, notes, proven, files)
+        return Module(name, version, title, about, parameters, requirements, steps, notes, proven, files, listeners)
 
     def load_part(self, name: str) -> Module | None:
         part = self._find_part(name)
@@ -238,7 +266,7 @@ class _ModuleParser:
                 name, kind, self.parse_localized(fields, "title"), self.parse_localized(fields, "help"),
                 scalar_to_text(fields.get("default", "")), choices,
                 tuple(map(str, self.expect_list(fields.get("find", []), f"{location}: find"))),
-                self.parse_condition(fields, location), fields.get("optional") is True,
+                self.parse_condition(fields, location), fields.get("optional") is True, fields.get("advanced") is True,
             )  # fmt: skip
             if parameter.default:
                 try:
@@ -279,7 +307,29 @@ class _ModuleParser:
                 )
             when = self.parse_condition(fields, location)
             self.check_condition_parameters(when, f"{location}: when", names)
-            yield PrepareStep(run, when)
+            undo, undo_if = (self.expect_command(fields, name, location) for name in ("undo", "undo-if"))
+            yield PrepareStep(run, when, undo, undo_if)
+
+    def parse_listeners(self, raw: object, names: set[str]) -> Iterator[Listener]:
+        for n, item in enumerate(self.expect_list(raw, "listens")):
+            location = f"listens[{n}]"
+            fields = self.expect_mapping(item, location, "listener")
+            port = str(fields.get("port", ""))
+            if not port.isdecimal() and port not in (f"<{name}>" for name in names):
+                self.errors.append(
+                    msg(
+                        "module_definition.invalid_listener",
+                        "{location}: expected 'port' (a number, or a parameter such as <port>)",
+                        location=location,
+                    )
+                )
+            when = self.parse_condition(fields, location)
+            self.check_condition_parameters(when, f"{location}: when", names)
+            addresses = self.expect_command(fields, "addresses", location)
+            yield Listener(port, addresses, str(fields.get("setting", "")), when)
+
+    def expect_command(self, fields: Mapping[str, Any], name: str, location: str) -> tuple[str, ...]:
+        return tuple(map(str, self.expect_list(fields.get(name, []), f"{location}: {name}")))
 
     def check_condition_parameters(self, when: Mapping[str, str], location: str, names: set[str]) -> None:
         self.errors += [
@@ -354,6 +404,17 @@ class _ModuleParser:
         """Return a field's text by language. A plain string counts as English."""
         raw = fields.get(name, "")
         return {str(k): str(v) for k, v in raw.items()} if isinstance(raw, dict) else {"en": str(raw)} if raw else {}
+
+
+def _order_by_conditions(parameters: tuple[Parameter, ...]) -> tuple[Parameter, ...]:
+    """Move each parameter behind those that its condition names, which can come from an included part."""
+    ordered: list[Parameter] = []
+    pending = list(parameters)
+    while pending:
+        known = {parameter.name for parameter in ordered}
+        ordered.append(next((item for item in pending if item.when.keys() <= known), pending[0]))
+        pending.remove(ordered[-1])
+    return tuple(ordered)
 
 
 def scalar_to_text(value: object) -> str:

@@ -6,7 +6,8 @@ The following placeholders can appear in a YAML value:
 - ``<file:check.sh>`` is the text of a script.
 - ``<escaped:name>`` is the value as systemd escapes it in the names of units and cgroups.
 
-An object with a ``when`` field is included only if the parameters have the given values.
+An object with a ``when`` field is included only if the parameters have the given values. An object that is left
+out is also removed from the ``after`` lists of the others.
 
 Substitution works on the source text, so the manifest keeps the author's comments and order. A value never expands to
 more than one YAML value, whatever the user entered.
@@ -15,6 +16,7 @@ more than one YAML value, whatever the user entered.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NoReturn
 
@@ -57,6 +59,27 @@ def render_post_install_notes(module: Module, answers: Mapping[str, str], group:
     }
 
 
+def render_command(module: Module, argv: Sequence[str], values: Mapping[str, str]) -> str:
+    """Return a command of ``module.yaml`` as a shell line, with the values and the scripts substituted."""
+    scripts = {
+        f"file:{name.removeprefix(SCRIPTS_PREFIX)}": text
+        for name, text in module.files.items()
+        if name.startswith(SCRIPTS_PREFIX)
+    }
+    return shlex.join(substitute_placeholders(argument, {**values, **scripts}) for argument in argv)
+
+
+def parameters_used(module: Module, argv: Sequence[str]) -> set[str]:
+    """Return the names of the parameters whose placeholders occur in a command."""
+    names = {name for argument in argv for name in _PLACEHOLDER.findall(argument)}
+    return names & {parameter.name for parameter in module.parameters}
+
+
+def possible_objects(module: Module, group: str) -> set[tuple[str, str]]:
+    """Return the kind and name of every object that the module can create, whatever the conditions are."""
+    return {template.identity(node) for template, node in _parse_templates(module, {"group": group})}
+
+
 def display_values(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
     """Return the group name and the parameter values as clients use them: addresses have no prefix length."""
     addresses = {parameter.name for parameter in module.parameters if parameter.type == "address"}
@@ -78,17 +101,36 @@ def systemd_escape(text: str) -> str:
     ).decode()
 
 
-def _render_objects(module: Module, values: Mapping[str, Any], answers: Mapping[str, str]) -> Iterator[str]:
+def _parse_templates(module: Module, values: Mapping[str, Any]) -> Iterator[tuple[_ObjectTemplate, yaml.MappingNode]]:
     line = 0
     for text in _DOCUMENT_SEPARATOR.split(module.files[OBJECTS_FILE]):
         template = _ObjectTemplate(module, text, line, values)
         line += text.count("\n") + 1
-        node = template.parse()
-        if node is not None:
-            condition = template.pop_template_field(node, "when")
-            if condition is None or is_condition_met(condition, answers):
-                template.substitute_values(node)
-                yield template.render()
+        if (node := template.parse()) is not None:
+            yield template, node
+
+
+def _render_objects(module: Module, values: Mapping[str, Any], answers: Mapping[str, str]) -> Iterator[str]:
+    included, omitted = [], set()
+    for template, node in _parse_templates(module, values):
+        condition = template.pop_template_field(node, "when")
+        if condition is None or is_condition_met(condition, answers):
+            included.append((template, node))
+        else:
+            omitted.add(template.identity(node)[1])
+    omitted -= {template.identity(node)[1] for template, node in included}
+    for template, node in included:
+        template.drop_dependencies(node, omitted)
+        template.substitute_values(node)
+        yield template.render()
+
+
+def _find_field(node: yaml.Node | None, *path: str) -> yaml.Node | None:
+    """Return the node at a path of mapping keys, or None."""
+    for name in path:
+        pairs = node.value if isinstance(node, yaml.MappingNode) else ()
+        node = next((value for key, value in pairs if key.value == name), None)
+    return node
 
 
 class _ObjectTemplate:
@@ -152,6 +194,25 @@ class _ObjectTemplate:
                     )
                 return condition
         return None
+
+    def identity(self, node: yaml.MappingNode) -> tuple[str, str]:
+        """Return the object's kind and name."""
+        return self._text_of(_find_field(node, "kind")), self._text_of(_find_field(node, "metadata", "name"))
+
+    def drop_dependencies(self, node: yaml.MappingNode, names: set[str]) -> None:
+        """Remove ``names`` from the object's ``after`` list."""
+        after = _find_field(node, "spec", "after")
+        if not isinstance(after, yaml.SequenceNode) or names.isdisjoint(map(self._text_of, after.value)):
+            return
+        remaining = _to_flow_yaml([name for name in map(self._text_of, after.value) if name not in names])
+        if after.flow_style:
+            self._edits.append((after.start_mark.index, after.end_mark.index, remaining))
+        else:  # The dashes of a block list may be in the column of its key, but a flow list must be indented.
+            self._edits.append((after.start_mark.index, after.value[-1].end_mark.index, f"  {remaining}"))
+        after.value = []
+
+    def _text_of(self, node: yaml.Node | None) -> str:
+        return str(self._scalar_value(node)) if isinstance(node, yaml.ScalarNode) else ""
 
     def substitute_values(self, node: yaml.Node) -> None:
         if isinstance(node, yaml.ScalarNode):

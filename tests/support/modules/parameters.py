@@ -9,7 +9,7 @@ from hasys.modules.definition import Module, is_condition_met
 SAMPLE_VALUES = {
     "address": "192.0.2.9/24", "unit": "some.service", "folder": "/srv/some", "cluster": "15/main", "port": "4000",
     "clients": "192.0.2.0/24", "settings": "/etc/some.conf", "device": "/dev/drbd0", "resource": "r0",
-    "home": "/opt/some",
+    "home": "/opt/some", "config-folder": "/etc/some",
 }  # fmt: skip
 
 
@@ -20,17 +20,13 @@ def parameter_combinations(module: Module) -> list[dict[str, str]]:
         for parameter in module.parameters
         if parameter.type == "choice"
     ]
-    combinations = []
+    combinations: list[dict[str, str]] = []
     for chosen in itertools.product(*options):
-        values = dict(chosen)
+        choices, values = dict(chosen), dict[str, str]()
         for parameter in module.parameters:
             if is_condition_met(parameter.when, values):
-                values.setdefault(parameter.name, SAMPLE_VALUES.get(parameter.name) or parameter.default or "some")
-        combinations.append(
-            {name: value for name, value in values.items() if is_condition_met(_condition_of(module, name), values)}
-        )
+                sample = SAMPLE_VALUES.get(parameter.name) or parameter.default or "some"
+                values[parameter.name] = choices.get(parameter.name, sample)
+        if values not in combinations:
+            combinations.append(values)
     return combinations
-
-
-def _condition_of(module: Module, name: str) -> dict[str, str]:
-    return dict(next(parameter.when for parameter in module.parameters if parameter.name == name))
