@@ -2,21 +2,29 @@
 
 from __future__ import annotations
 
+import asyncio
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.manifest import Manifests, load
-from hasys.model.coded_messages import msg
-from hasys.model.errors import NotFound, Refused
+from hasys.api.schema.render import to_yaml
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.modules import templates
 from hasys.modules.definition import Module, is_condition_met
 from hasys.modules.site_addresses import add_site_addresses
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import module_preflight, module_rollback, module_upgrade
 from hasys.workflows.apply import apply_manifests
 from hasys.workflows.manifest_warnings import find_warnings
+from hasys.workflows.module_node_commands import PREPARE_TIMEOUT_SECONDS as PREPARE_TIMEOUT_SECONDS
+from hasys.workflows.module_node_commands import READY_TIMEOUT_SECONDS as READY_TIMEOUT_SECONDS
+from hasys.workflows.module_node_commands import run_group_operation
+from hasys.workflows.module_upgrade import SITE_ADDRESS_KEY as SITE_ADDRESS_KEY
 from hasys.workflows.new_group_node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.progress import ProgressCallback, ignore_progress
@@ -27,12 +35,6 @@ if TYPE_CHECKING:
     from hasys.api.client import Client
 
 
-READY_TIMEOUT_SECONDS = 60
-"""The timeout for each readiness command on a server. Such a command may have to start a daemon."""
-SITE_ADDRESS_KEY = "site-address"
-"""The key under which a group's addresses at other sites are saved with its parameter values."""
-PREPARE_TIMEOUT_SECONDS = 600
-"""The timeout for each preparation command before the first apply. A database must flush its data before it stops."""
 _ADDRESS_FREE_COMMAND = (
     "bash", "-c",
     'ip neigh flush to "$0"; echo >"/dev/udp/$0/9"; sleep 1;'
@@ -58,6 +60,12 @@ class InstallPlan:
     steps: Sequence[str]
     """The commands that prepare each server. An upgrade has none."""
     is_upgrade: bool
+    warnings: Sequence[str] = ()
+    """What the user should know before the plan is executed."""
+    obsolete: Sequence[Ref] = ()
+    """The objects that an upgrade deletes."""
+    restart_on: str = ""
+    """The node on which an upgrade restarts the group, because it adds or removes a replicated directory."""
 
 
 async def select_nodes_and_saved_values(
@@ -80,17 +88,21 @@ async def select_nodes_and_saved_values(
         )
     groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
     if group in groups and not is_upgrade:
-        raise Refused(
-            msg(
-                "module_install.group_exists",
-                "group {group} already exists; run 'hasys module upgrade {group}', or choose another --group",
-                group=group,
-            )
-        )
+        raise _group_exists_error(group)
     if is_upgrade:
         spec = groups[group].spec
         return [node.name for node in sorted(spec.nodes, key=lambda n: -n.priority)], dict(spec.module.answers)
     return list(requested) or [local_node, *(name for name in servers if name != local_node)], {}
+
+
+def _group_exists_error(group: str) -> Refused:
+    return Refused(
+        msg(
+            "module_install.group_exists",
+            "group {group} already exists; run 'hasys module upgrade {group}', or choose another --group",
+            group=group,
+        )
+    )
 
 
 async def installed_module(cluster: Client, group: str) -> pb.Module:
@@ -120,16 +132,17 @@ async def plan_install(
     """
     values = dict(values)
     addresses = await _resolve_addresses(cluster, definition, values, nodes, site_addresses)
-    variables = {**values, "group": group}
-    requirements = {
-        _render_command(need.test, variables): need.message
-        for need in definition.requirements
-        if is_condition_met(need.when, values)
-    }
-    steps = [_render_command(step.run, variables) for step in definition.prepare if is_condition_met(step.when, values)]
+    requirements = render_requirements(definition, values, group)
     if not is_upgrade:
         requirements |= _address_conflict_checks(definition, values, addresses)
     await check_server_requirements(cluster, nodes, requirements, READY_TIMEOUT_SECONDS)
+    stored = await module_upgrade.fetch_stored_group(cluster, group) if is_upgrade else None
+    warnings = await _check_service(cluster, definition, group, nodes, values, addresses, stored)
+    steps = [
+        templates.render_command(definition, step.run, {**values, "group": group})
+        for step in definition.prepare
+        if is_condition_met(step.when, values)
+    ]
     volume = None
     if templates.needs_new_volume(values):
         if is_upgrade or manifest_only:
@@ -142,15 +155,123 @@ async def plan_install(
             )
         volume = await module_volume_setup.plan_volume(cluster, group, values, nodes, on_progress)
         values["device"] = volume.plan.device
-    text = templates.render_manifest(definition, values, group, nodes)
-    if addresses is not None and addresses.remote_nodes:
-        remote_sites = {
-            site: (str(address), addresses.nodes_at(site)) for site, address in addresses.site_addresses.items()
-        }
-        text = add_site_addresses(
-            text, str(addresses.address), [node for node in nodes if node not in addresses.remote_nodes], remote_sites
+    created = load_manifest(definition, _render(definition, values, group, nodes, addresses)).objects
+    record = {**values, module_upgrade.OBJECTS_KEY: module_upgrade.format_object_list(created)}
+    text = _render(definition, record, group, nodes, addresses)
+    if stored is None:
+        return InstallPlan(definition, nodes, values, text, addresses, volume, steps, False, warnings)
+    merged = module_upgrade.merge_objects(definition, load_manifest(definition, text).objects, stored)
+    await module_upgrade.check_changed_monitors(cluster, merged.objects, stored)
+    text = "---\n".join(to_yaml(obj, status=False) for obj in merged.objects)
+    directories = module_upgrade.directory_paths([*merged.objects, *merged.kept])
+    if directories - stored.directories and not stored.active:
+        warnings.append(
+            msg(
+                "module_install.start_selects_files",
+                "the next start decides whose files in {paths} are used; run 'hasys start {group} --to NODE' with "
+                "the node that has the right ones",
+                paths=", ".join(sorted(directories - stored.directories)),
+                group=group,
+            )
         )
-    return InstallPlan(definition, nodes, values, text, addresses, volume, () if is_upgrade else steps, is_upgrade)
+    restart_on = stored.active if directories != stored.directories else ""
+    return InstallPlan(
+        definition, nodes, values, text, addresses, None, (), True, warnings, merged.obsolete, restart_on
+    )
+
+
+def render_requirements(
+    definition: Module, values: Mapping[str, str], group: str, unanswered: Collection[str] = ()
+) -> dict[str, str]:
+    """Return the commands that must succeed on every node, each with its error message.
+
+    Requirements that depend on the ``unanswered`` parameters are left out.
+    """
+    return {
+        templates.render_command(definition, need.test, {**values, "group": group}): need.message
+        for need in definition.requirements
+        if is_condition_met(need.when, values)
+        and (templates.parameters_used(definition, need.test) | need.when.keys()).isdisjoint(unanswered)
+    }
+
+
+async def check_requirements(cluster: Client, nodes: Sequence[str], requirements: Mapping[str, str]) -> None:
+    """Run the result of :func:`render_requirements` on the nodes. Raises :class:`Refused`."""
+    await check_server_requirements(cluster, nodes, requirements, READY_TIMEOUT_SECONDS)
+
+
+async def _check_service(
+    cluster: Client, definition: Module, group: str, nodes: Sequence[str], values: dict[str, str],
+    addresses: GroupAddresses | None, stored: module_upgrade.StoredGroup | None,
+) -> list[str]:  # fmt: skip
+    """Check the service's configuration, and return warnings. Raises :class:`Refused`.
+
+    Features that this cluster cannot provide are turned off in ``values``, so that the module still installs.
+    """
+    source = stored.active if stored is not None and stored.active else nodes[0]
+    replicated = stored.directories if stored is not None else set()
+    added = [path for path in module_preflight.config_directories(values) if path not in replicated]
+    checks_address = module_preflight.checks_address(values)
+    warnings, disabled = [], {}
+    if not await module_preflight.supports_new_features(cluster):
+        disabled = {module_preflight.CONFIG_KEY: "local"} if added else {}
+        if checks_address and module_preflight.CHECK_ADDRESS_KEY in values:
+            disabled[module_preflight.CHECK_ADDRESS_KEY] = "no"
+        if disabled:
+            warnings.append(
+                msg(
+                    "module_install.level_too_low",
+                    "using {settings}, because not every member has been upgraded; afterward, run '{command}'",
+                    settings=", ".join(f"{name}={value}" for name, value in disabled.items()),
+                    command=f"hasys module upgrade {group}" + "".join(f" --set {n}={values[n]}" for n in disabled),
+                )
+            )
+    elif obstacle := await module_preflight.find_config_obstacle(cluster, added, nodes):
+        disabled = {module_preflight.CONFIG_KEY: "local"}
+        warnings.append(obstacle)
+    else:
+        warnings += await module_preflight.find_node_specific_config(cluster, added, source)
+    values |= disabled
+    if checks_address and addresses is not None:
+        # Replicated configuration replaces that of the other nodes.
+        checked = [source] if module_preflight.config_directories(values) else nodes
+        variables = {**values, "group": group}
+        try:
+            await module_preflight.check_listeners(cluster, definition, variables, addresses.address, checked)
+        except Refused as error:  # A warning may explain why a Standby's own configuration matters.
+            raise Refused(join_texts("\n", [concat(error), *warnings])) from None
+    return warnings
+
+
+def _render(
+    definition: Module, values: Mapping[str, str], group: str, nodes: Sequence[str], addresses: GroupAddresses | None
+) -> str:
+    text = templates.render_manifest(definition, values, group, nodes)
+    if addresses is None or not addresses.remote_nodes:
+        return text
+    remote_sites = {
+        site: (str(address), addresses.nodes_at(site)) for site, address in addresses.site_addresses.items()
+    }
+    return add_site_addresses(
+        text, str(addresses.address), [node for node in nodes if node not in addresses.remote_nodes], remote_sites
+    )
+
+
+async def manifests_to_apply(cluster: Client, plan: InstallPlan) -> Manifests:
+    """Return the objects of a plan. If it deletes any, add all the others of the group, which pruning must keep."""
+    manifests = load_manifest(plan.definition, plan.manifest)
+    if plan.obsolete:
+        stored = await module_upgrade.fetch_stored_group(cluster, plan.obsolete[0].group)
+        covered = {*plan.obsolete, *map(ref_of, manifests.objects)}
+        manifests.objects += [module_upgrade.unversioned(o) for ref, o in stored.members.items() if ref not in covered]
+    return manifests
+
+
+async def validate_plan(cluster: Client, plan: InstallPlan, timeout: float) -> None:
+    """Raise :class:`Refused` if the cluster would reject the objects of a plan. Nothing is changed."""
+    manifests = await manifests_to_apply(cluster, plan)
+    async for _ in apply_manifests(cluster, manifests, timeout, dry_run=True, prune=bool(plan.obsolete)):
+        pass
 
 
 async def execute_install(
@@ -167,27 +288,96 @@ async def execute_install(
 
     Preparing a server may stop the service, so a rejection of the manifest must be known before. Turn ``dry_run_first``
     off only after a dry run of your own. ``on_applied`` receives a line for each object.
+
+    If an installation fails or is interrupted, the service is given back as it was, and the error says what was done.
     """
     manifests = load_manifest(plan.definition, plan.manifest)
+    group = next(ref.name if ref.kind == "Group" else ref.group for ref in map(ref_of, manifests.objects))
+
+    async def apply() -> None:
+        request = await manifests_to_apply(cluster, plan)
+        async for ref, action in apply_manifests(cluster, request, timeout, prune=bool(plan.obsolete)):
+            on_applied(msg("module_install.object_applied", "{ref} {state}", ref=ref, state=action))
+        for line in find_warnings(manifests.objects):
+            on_warning(line)
+
+    async def wait() -> None:
+        for line in await wait_until_running(cluster, map(ref_of, manifests.objects), timeout):
+            on_warning(line)
+
     if dry_run_first:
-        async for _ in apply_manifests(cluster, manifests, timeout, dry_run=True, prune=plan.is_upgrade):
-            pass
+        await validate_plan(cluster, plan, timeout)
+    if plan.is_upgrade:
+        async with _stopped(cluster, group, plan.restart_on, timeout) if plan.restart_on else nullcontext():
+            await apply()
+        await wait()
+        return
+    if await module_rollback.find_group(cluster, group) is not None:  # A rollback must not delete another's group.
+        raise _group_exists_error(group)
     if plan.volume is not None:
         await module_volume_setup.create_volume(cluster, plan.volume, on_progress)
-    await check_server_requirements(
-        cluster,
-        plan.nodes,
-        {step: msg("module_install.step_failed", "command failed: {command}", command=step) for step in plan.steps},
-        PREPARE_TIMEOUT_SECONDS,
-    )
-    if plan.volume is not None:
-        await module_volume_setup.copy_data(cluster, plan.volume, on_progress)
-    async for ref, action in apply_manifests(cluster, manifests, timeout, prune=plan.is_upgrade):
-        on_applied(msg("module_install.object_applied", "{ref} {state}", ref=ref, state=action))
-    for line in find_warnings(manifests.objects):
-        on_warning(line)
-    for line in await wait_until_running(cluster, map(ref_of, manifests.objects), timeout):
-        on_warning(line)
+    variables = {**plan.values, "group": group}
+    undo = await module_rollback.record_undo_commands(cluster, plan.definition, variables, plan.nodes)
+    is_on_volume = False
+    try:
+        await check_server_requirements(
+            cluster,
+            plan.nodes,
+            {step: msg("module_install.step_failed", "command failed: {command}", command=step) for step in plan.steps},
+            PREPARE_TIMEOUT_SECONDS,
+        )
+        if plan.volume is not None:
+            is_on_volume = True
+            await module_volume_setup.copy_data(cluster, plan.volume, on_progress)
+        await apply()
+        await wait()
+    except asyncio.CancelledError as error:
+        on_warning(await _recover(cluster, group, manifests, undo, error, is_on_volume=is_on_volume))
+        raise
+    except HasysError as error:
+        result = await _recover(cluster, group, manifests, undo, error, is_on_volume=is_on_volume)
+        if isinstance(error, Refused):
+            raise Refused(concat(error, "\n", result)) from None
+        on_warning(result)  # Other errors keep their type, which decides the exit status.
+        raise
+
+
+@asynccontextmanager
+async def _stopped(cluster: Client, group: str, node: str, timeout: float) -> AsyncIterator[None]:
+    """Stop a group, and afterward start it on ``node``, even after an error."""
+    try:
+        await run_group_operation(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop, group=group), timeout)
+        yield
+    finally:
+        start = pb.OperationSpec(type=pb.OperationSpec.Start, group=group, node=node)
+        await run_group_operation(cluster, start, timeout)
+
+
+async def _recover(
+    cluster: Client, group: str, manifests: Manifests, undo: module_rollback.UndoCommands, error: BaseException, *,
+    is_on_volume: bool,
+) -> str:  # fmt: skip
+    """Give the service back where that is safe, and return a description of its state."""
+    try:
+        exists = await module_rollback.find_group(cluster, group) is not None
+        if is_on_volume and not exists:
+            # A second attempt keeps the files on the volume, so it would lose whatever the service wrote in between.
+            return msg(
+                "module_install.volume_filled",
+                "the service stays stopped, because its data may already be on the volume; run the same command again",
+            )
+        if exists and not isinstance(error, Refused) and await module_rollback.is_service_starting(cluster, group):
+            return module_rollback.describe_kept_group(group)
+        return await module_rollback.give_back(cluster, group, manifests.objects, undo)
+    except HasysError as second_error:
+        return msg(
+            "module_install.undo_impossible",
+            "cannot undo the installation: {error}; when the cluster responds, run 'hasys unprotect {group}', or "
+            "enable and start the service on {node} if the group does not exist",
+            error=second_error,
+            group=group,
+            node=next(iter(undo)),
+        )
 
 
 async def _resolve_addresses(
@@ -213,12 +403,16 @@ async def _resolve_addresses(
 def _address_conflict_checks(
     definition: Module, values: Mapping[str, str], addresses: GroupAddresses | None
 ) -> dict[str, str]:
-    """Return commands that check that no host uses the group's addresses, each with its error message.
-
-    Such a host would lose its connections, and clients would reach either it or the group.
-    """
     hosts = [values.get(item.name, "").partition("/")[0] for item in definition.parameters if item.type == "address"]
     hosts += [str(item.ip) for item in addresses.site_addresses.values()] if addresses is not None else []
+    return address_conflict_checks(hosts)
+
+
+def address_conflict_checks(hosts: Iterable[str]) -> dict[str, str]:
+    """Return commands that check that no machine uses these addresses, each with its error message.
+
+    Such a machine would lose its connections, and clients would reach either it or the group.
+    """
     return {
         shlex.join([*_ADDRESS_FREE_COMMAND, host]): msg(
             "module_install.address_in_use",
@@ -235,7 +429,3 @@ def load_manifest(definition: Module, text: str) -> Manifests:
     return load(
         [(msg("module_install.rendered_source", "{module} (with these parameters)", module=definition.name), text)]
     )
-
-
-def _render_command(argv: Sequence[str], values: Mapping[str, str]) -> str:
-    return shlex.join(templates.substitute_placeholders(argument, values) for argument in argv)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,6 +15,7 @@ from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.commands.apply import ApplyRequest
 from hasys.cli.commands.module import parameters, sources
+from hasys.cli.commands.module.plan_summary import print_install_summary, print_restart_notice
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
@@ -29,12 +30,15 @@ from hasys.modules.test_spec import values_for_test as lab_values
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.modules import (
     SITE_ADDRESS_KEY,
-    InstallPlan,
+    check_requirements,
     execute_install,
     installed_module,
     load_manifest,
+    manifests_to_apply,
     plan_install,
+    render_requirements,
     select_nodes_and_saved_values,
+    validate_plan,
 )
 
 
@@ -129,8 +133,9 @@ def install(
 ) -> None:  # fmt: skip
     """Make a service highly available with a module.
 
-    Prompts for missing parameters, checks that every server is ready, shows the objects to be created, and applies
-    them. Run this command on the server that currently has the service.
+    Prompts for missing parameters, checks that every server is ready, shows what will happen, and applies it. The
+    service is restarted, and is given back if the installation fails. Run this command on the server that currently
+    has the service.
 
     This is the recommended way to protect a service. 'hasys module list' shows the modules; 'mirror' fits any systemd
     service with one data directory. See 'hasys docs protect-a-service'.
@@ -176,7 +181,8 @@ def upgrade(
 ) -> None:
     """Upgrade a group to the current version of its module.
 
-    Use --set to change parameters. Only new parameters are prompted for.
+    Use --set to change parameters. Only new parameters are prompted for. The resources and monitors that you added
+    are kept, and so are the settings of the group that the module does not define.
     """
     installed = run_with_client(lambda cluster: installed_module(cluster, group))
     if not installed.name:
@@ -328,8 +334,9 @@ def _install(
     )
     explicit = parameters.parse_set_arguments(settings, definition)
     values = parameters.resolve_values(
-        definition, explicit, saved, group, interactive=parameters.can_prompt() and not yes
-    )
+        definition, explicit, saved, group, interactive=parameters.can_prompt() and not yes,
+        before_prompt=_early_requirement_check(definition, group, nodes, {**saved, **explicit}),
+    )  # fmt: skip
     site_addresses = site_addresses or saved.get(SITE_ADDRESS_KEY, "").split()
     plan = run_with_client(
         lambda cluster: plan_install(
@@ -339,19 +346,26 @@ def _install(
     )  # fmt: skip
     if plan.addresses is not None:
         plan.addresses.report_site_address_hints(echo)
+    for line in plan.warnings:
+        warn(line)
     if out is not None:
         create_and_sync_file(out, plan.manifest, PUBLIC_MODE)
         for step in plan.steps:
             print_message(msg("cli_module.step_on_every_server", "  on every server: {step}", step=step))
         print_message(msg("cli_module.now_apply", "  now: hasys apply -f {path} --wait", path=out))
         return
-    manifests = load_manifest(definition, plan.manifest)
+    manifests = run_with_client(lambda cluster: manifests_to_apply(cluster, plan))
     # Dry-run even with --yes: a rejection by the cluster must be known before any service is stopped.
-    run_with_client(
-        ApplyRequest(manifests, dry_run=True, prune=is_upgrade, wait=False, timeout=timeout).run_with_text_output
-    )
+    if is_upgrade and not yes:
+        request = ApplyRequest(manifests, dry_run=True, prune=bool(plan.obsolete), wait=False, timeout=timeout)
+        run_with_client(request.run_with_text_output)
+    else:
+        run_with_client(lambda cluster: validate_plan(cluster, plan, timeout))
+    print_restart_notice(plan, group)
     if not yes:
-        _confirm_plan(plan)
+        if not is_upgrade:
+            print_install_summary(plan, group, manifests)
+        _confirm()
     run_with_client(
         lambda cluster: execute_install(
             cluster, plan, timeout, dry_run_first=False, on_progress=print_message, on_applied=click.echo,
@@ -362,20 +376,24 @@ def _install(
         print_message(localized(templates.render_post_install_notes(definition, plan.values, group)))
 
 
-def _confirm_plan(plan: InstallPlan) -> None:
-    """Print the setup steps that run before a module's manifest is applied, and ask for confirmation."""
-    if (volume := plan.volume) is not None:
-        print_message(
-            msg(
-                "cli_module.plan_volume",
-                "first: {device} is created on both servers and filled with the contents of {directory} on {node}",
-                device=volume.plan.device,
-                directory=volume.directory,
-                node=plan.nodes[0],
-            )
-        )
-    for step in plan.steps:
-        print_message(msg("cli_module.plan_step", "first, on {names}: {step}", names=", ".join(plan.nodes), step=step))
+def _early_requirement_check(
+    definition: Module, group: str, nodes: Sequence[str], given: Mapping[str, str]
+) -> Callable[[Mapping[str, str]], None]:
+    """Return a function that checks each requirement as soon as the answers on which it depends are known."""
+    checked: set[str] = set()
+
+    def check(answers: Mapping[str, str]) -> None:
+        known = {**given, **answers}
+        unanswered = {parameter.name for parameter in definition.parameters} - known.keys()
+        ready = render_requirements(definition, known, group, unanswered)
+        if requirements := {command: advice for command, advice in ready.items() if command not in checked}:
+            run_with_client(lambda cluster: check_requirements(cluster, nodes, requirements))
+            checked.update(requirements)
+
+    return check
+
+
+def _confirm() -> None:
     if not parameters.can_prompt():
         raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
     click.confirm(translate(msg("cli_module.confirm_apply", "Apply this?")), default=True, abort=True)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import click
 
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.output.printing import print_message
+from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.modules import templates
@@ -44,12 +45,14 @@ def parse_set_arguments(settings: Sequence[str], module: Module) -> dict[str, st
 
 
 def resolve_values(
-    module: Module, explicit: Mapping[str, str], saved: Mapping[str, str], group: str, *, interactive: bool
-) -> dict[str, str]:
+    module: Module, explicit: Mapping[str, str], saved: Mapping[str, str], group: str, *, interactive: bool,
+    before_prompt: Callable[[Mapping[str, str]], None] = lambda values: None,
+) -> dict[str, str]:  # fmt: skip
     """Return a value for every parameter of a module that applies according to its ``when`` condition.
 
     ``explicit`` values take precedence over those ``saved`` by the previous installation, and neither are prompted for
-    again. Raises :class:`Refused` with a list of all missing parameters.
+    again. ``before_prompt`` receives the values that are known before each prompt. Raises :class:`Refused` with a list
+    of all missing parameters.
     """
     values: dict[str, str] = {}
     missing = []
@@ -70,7 +73,9 @@ def resolve_values(
         if value is None:
             detected = detect_value(parameter, {**values, "group": group})
             default = detected or parameter.default
-            if interactive and not (parameter.optional and not default):
+            needs_answer = not parameter.advanced if default else not parameter.optional
+            if interactive and needs_answer:
+                before_prompt(values)
                 value = prompt_value(parameter, default)
             elif default or parameter.optional:
                 value = default
@@ -105,11 +110,13 @@ def prompt_value(parameter: Parameter, default: str) -> str:
         try:
             parameter.parse(text)
         except Refused as e:
-            raise click.UsageError(str(e)) from None
+            raise click.UsageError(translate(concat(e))) from None
         return text
 
     choices = f" ({', '.join(parameter.choices)})" if parameter.choices else ""
-    return str(click.prompt(localized(parameter.title) + choices, default=default or None, value_proc=validate))
+    # Without a default, click would repeat the prompt after an empty answer and not say why.
+    prompt = localized(parameter.title) + choices
+    return str(click.prompt(prompt, default=default, show_default=bool(default), value_proc=validate))
 
 
 def detect_value(parameter: Parameter, values: Mapping[str, str]) -> str:
