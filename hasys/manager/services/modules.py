@@ -103,9 +103,11 @@ def _install_command(module: Module, request: pb.MakeRequest, answers: Mapping[s
     """Return the ``hasys module install`` command for the answers.
 
     Empty answers and unchanged choices that can be detected are omitted, so that the command detects them on the
-    server.
+    server. So are the defaults of advanced parameters.
     """
-    defaults = {item.name: item.default for item in module.parameters if item.find and item.type == "choice"}
+    defaults = {
+        item.name: item.default for item in module.parameters if (item.type == "choice" if item.find else item.advanced)
+    }
     argv = ["hasys", "module", "install", module.name, "--group", request.group]
     argv += [argument for node in request.nodes for argument in ("--node", node)]
     assignments = (f"{name}={answer}" for name, answer in answers.items() if answer and answer != defaults.get(name))

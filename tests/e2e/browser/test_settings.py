@@ -103,6 +103,8 @@ def test_module_form_prints_an_install_command_and_shows_the_resulting_group(pag
     page.get_by_label("Service name").fill("mariadb.service")
     page.get_by_label("Data directory").fill("/var/lib/mysql")
     page.get_by_label("Socket path").fill("/run/mysqld/mysqld.sock")
+    page.get_by_label("Port", exact=True).fill("3306")
+    page.get_by_label("Configuration directory", exact=True).fill("/etc/mysql")
     preview.click()
     expect(page.get_by_text("systemctl disable --now mariadb.service")).to_be_visible()
     page.get_by_role("button", name="Review and save").click()

@@ -71,7 +71,7 @@ def test_mariadb_works_with_its_socket_in_the_data_directory_and_few_connections
 
 
 def test_hung_mariadb_is_restarted_and_a_failed_switchover_returns_the_group() -> None:
-    with protected_service("mariadb", ":") as runner:
+    with protected_service("mariadb", ":", set={"config": "local"}) as runner:
         first, other = (runner.cluster.machine(name) for name in runner.cluster.nodes)
         frozen = first.freeze("mariadbd")
         runner.served()
@@ -110,7 +110,7 @@ def test_redis_works_with_a_custom_port_a_password_and_few_connections() -> None
 
 
 def test_redis_is_not_restarted_when_loading_outlasts_the_monitor_timeout() -> None:
-    with protected_service("redis", ":") as runner:
+    with protected_service("redis", ":", set={"config": "local"}) as runner:
         other = runner.cluster.machine(runner.cluster.nodes[1])
         delay_us = round(DETECTION_SECONDS * 1e6 / len(runner.acknowledged()))
         other.run("sh", "-c", f"echo key-load-delay {delay_us} >>/etc/redis/redis.conf")

@@ -8,12 +8,16 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
 
+import click
 import pytest
+from click.testing import CliRunner
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import Manifests, load
+from hasys.cli.commands.module.parameters import prompt_value
 from hasys.model.errors import Refused
 from hasys.modules.builtin import builtin_modules
+from hasys.modules.definition import Parameter
 from hasys.modules.test_spec import parse_tests
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
@@ -35,6 +39,8 @@ def server_commands(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> li
         commands.extend((node, command) for node in nodes for command in lacks)
 
     monkeypatch.setattr("hasys.workflows.modules.check_server_requirements", check_server_requirements)
+    for user in ("module_preflight", "module_rollback"):
+        monkeypatch.setattr(f"hasys.workflows.{user}.run_on_node", AsyncMock(return_value=pb.RunResult(exited=True)))
     monkeypatch.setattr("hasys.cli.commands.module.commands.local_node_name", lambda: "n2")
     for name, role in (("n1", pb.NodeSpec.Voter), ("n2", pb.NodeSpec.Voter), ("w", pb.NodeSpec.Witness)):
         node = pb.Node()
@@ -47,8 +53,43 @@ def test_install_shows_plan_and_changes_nothing_without_confirmation(hasys: Run,
     result = hasys(*INSTALL_MARIADB)
     assert result.exit_code == 1
     assert "systemctl disable --now mariadb.service" in result.stdout
+    assert has_message(result.stdout, "cli_module.plan_outage", names="n2, n1")
+    assert "apiVersion" not in result.stdout
+    assert len(result.stdout.splitlines()) < 20
     assert has_message(result.stderr, "cli_module.not_confirmed")
     assert all(dry for _, dry, _ in cluster.applied)
+
+
+def test_install_with_yes_prints_no_dry_run(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.workflows.modules.wait_until_running", AsyncMock(return_value=[]))
+    result = hasys(*INSTALL_MARIADB, "--yes")
+    assert (result.exit_code, "dry run" in result.output, "created" in result.stdout) == (0, False, True)
+
+
+@pytest.mark.parametrize(("module", "prompts"), [("mariadb", []), ("postgresql", []), ("redis", ["unit"])])
+def test_missing_package_is_found_before_the_remaining_prompts(
+    hasys: Run, monkeypatch: pytest.MonkeyPatch, module: str, prompts: list[str]
+) -> None:
+    async def lack_everything(_: object, nodes: Sequence[str], lacks: Mapping[str, str], limit: int) -> None:
+        raise Refused(next(iter(lacks.values())))
+
+    asked: list[str] = []
+
+    def prompt_value(parameter: Parameter, default: str) -> str:
+        asked.append(parameter.name)
+        return default
+
+    monkeypatch.setattr("hasys.workflows.modules.check_server_requirements", lack_everything)
+    monkeypatch.setattr("hasys.cli.commands.module.parameters.can_prompt", lambda: True)
+    monkeypatch.setattr("hasys.cli.commands.module.parameters.prompt_value", prompt_value)
+    result = hasys("module", "install", module)
+    assert ("apt install" in result.stderr, asked) == (True, prompts)
+
+
+def test_empty_answer_to_a_required_prompt_is_explained() -> None:
+    address = builtin_modules()["mariadb"].parameters[0]
+    result = CliRunner().invoke(click.command()(lambda: prompt_value(address, "")), input="\n192.0.2.9/24\n")
+    assert (result.exit_code, has_message(result.output, "module_parameter.required")) == (0, True)
 
 
 def test_install_can_write_manifest_instead_of_applying(hasys: Run, cluster: FakeCluster, tmp_path: Path) -> None:
@@ -110,11 +151,14 @@ def test_upgrade_keeps_parameters_and_prunes_obsolete_objects(
     group.spec.nodes.add(name="n2", priority=100)
     group.spec.module.name, group.spec.module.version = "mariadb", "0"
     group.spec.module.answers.update({"address": "192.0.2.9/24", "unit": "mysql.service", "folder": "/srv/db"})
-    cluster.put(group)
+    obsolete = pb.VirtualIP(metadata=pb.Metadata(name="db-old", group="db"))
+    group.spec.module.answers["module.objects"] = "VirtualIP/db-old"
+    cluster.put(group, obsolete)
     result = hasys("module", "upgrade", "db", "--set", "address=192.0.2.10/24")
     assert has_message(result.stderr, "cli_module.not_confirmed")
     refs, dry, prune = cluster.applied[-1]
     assert (dry, prune) == (True, True)
+    assert not any("db-old" in name for name in refs)
     assert "SystemdUnit/db/db-server" in refs or any("db-server" in name for name in refs)
     assert "disable" not in result.stdout
     assert not any("192.0.2" in command for _, command in server_commands)  # The group itself holds the address.
@@ -243,7 +287,6 @@ def servers(monkeypatch: pytest.MonkeyPatch) -> FakeVolumeCluster:
 
     nodes = FakeVolumeCluster(respond)
     use_cluster(monkeypatch, nodes)
-    monkeypatch.setattr("hasys.cli.commands.apply.apply_manifests", fake_apply)
     monkeypatch.setattr("hasys.workflows.modules.apply_manifests", fake_apply)
     monkeypatch.setattr("hasys.workflows.modules.wait_until_running", AsyncMock(return_value=[]))
     return nodes

@@ -20,9 +20,12 @@ from hasys.modules import templates
 from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
 from hasys.resources.driver import Driver
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.modules import render_requirements
 from tests.support.modules.parameters import parameter_combinations
 
-MODULES_WITH_DATA = "altibase firebird k3s kvm mariadb mirror oracle postgresql redis sqlserver tibero"
+MODULES_WITH_DATA = (
+    "altibase docker firebird k3s kvm mail mariadb mirror oracle podman postgresql redis sqlserver tibero website"
+)
 
 
 def render_objects(name: str, parameters: Mapping[str, str]) -> Sequence[pb.Object]:
@@ -176,6 +179,19 @@ def test_container_that_a_fence_would_not_kill_is_refused(
             *(templates.substitute_placeholders(arg, {"container": "web"}) for arg in requirement.test)
         ).returncode
     ]
+    assert [advice in text for text in unmet] == ([True] if advice else [])
+
+
+@pytest.mark.parametrize(
+    ("cgroups", "restart", "advice"),
+    [("disabled", "", None), ("default", "no", "--cgroups=disabled"), ("disabled", "always", "--restart=no")],
+)
+def test_podman_container_that_a_fence_would_not_kill_is_refused(
+    programs: StubPrograms, cgroups: str, restart: str, advice: str | None
+) -> None:
+    programs.add("podman", f'case "$*" in *Cgroups*) echo {cgroups};; *RestartPolicy*) echo {restart};; esac')
+    requirements = render_requirements(builtin_modules()["podman"], {"container": "web"}, "web")
+    unmet = [message for command, message in requirements.items() if programs.run("sh", "-c", command).returncode]
     assert [advice in text for text in unmet] == ([True] if advice else [])
 
 

@@ -9,7 +9,13 @@ from hasys.manager.services.modules import module_to_proto, validate_and_render_
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.modules.builtin import builtin_modules
 
-DISCOVERED = {"unit": "mariadb.service", "folder": "/srv/mysql", "socket": "/run/mysqld/mysqld.sock"}
+DISCOVERED = {
+    "unit": "mariadb.service",
+    "folder": "/srv/mysql",
+    "socket": "/run/mysqld/mysqld.sock",
+    "port": "3306",
+    "config-folder": "/etc/mysql",
+}
 """The answers that ``hasys module install`` would discover on the server."""
 
 
@@ -25,9 +31,9 @@ def _render(**answers: str) -> pb.Made:
 
 def test_answers_are_rendered_as_manifest_with_preparation_steps() -> None:
     result = _render(address=" 192.0.2.9/24 ", **DISCOVERED)
-    assert len(load([("text", result.text)]).objects) == 5
+    assert len(load([("text", result.text)]).objects) == 6
     assert result.before == ["systemctl disable --now mariadb.service"]
-    assert "192.0.2.9로" in result.notes["ko"]
+    assert "192.0.2.9의 3306번 포트로" in result.notes["ko"]
 
 
 def test_install_command_is_offered_when_answers_need_discovery() -> None:

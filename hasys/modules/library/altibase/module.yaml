@@ -1,10 +1,10 @@
 name: altibase
-version: "2"
+version: "3"
 title: {en: Altibase, ko: Altibase}
 about:
   en: "Based on Altibase's documentation; this module is untested. conf/altibase.properties and the licence must be the same on all servers."
   ko: "알티베이스 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. conf/altibase.properties와 라이선스는 모든 서버에서 같아야 합니다."
-include: [storage, cloud]
+include: [storage, cloud, address-check]
 parameters:
   - name: address
     type: address

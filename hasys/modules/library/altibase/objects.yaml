@@ -25,5 +25,6 @@ kind: Monitor
 metadata: {name: <group>-answers, group: <group>}
 spec:
   tcp: {port: <port>}
+  atVirtualIP: <check-address>
   action: Restart
   restart: {resource: <group>-server, startTime: 2m}

@@ -1,20 +1,22 @@
 name: docker
-version: "2"
+version: "3"
 title: {en: "Docker container with its volumes", ko: "Docker 컨테이너와 볼륨"}
 about:
   en: "Based on Docker's documentation; this module is untested. The container needs --restart=no, because hasys starts it."
   ko: "Docker 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 컨테이너에는 --restart=no가 필요합니다. hasys가 시작합니다."
 include: [storage, cloud]
 parameters:
+  - name: container
+    title: {en: "Container name; create the container on every server (docker create --restart=no --cgroup-parent NAME.slice --name NAME ...)", ko: "컨테이너 이름, 모든 서버에서 만들어 두십시오 (docker create --restart=no --cgroup-parent NAME.slice --name NAME ...)"}
   - name: address
     type: address
     title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
-  - name: container
-    title: {en: "Container name; create the container on every server (docker create --restart=no --cgroup-parent NAME.slice --name NAME ...)", ko: "컨테이너 이름, 모든 서버에서 만들어 두십시오 (docker create --restart=no --cgroup-parent NAME.slice --name NAME ...)"}
   - name: folder
     type: directory
     title: {en: Directory for the container's volumes, ko: 볼륨이 있는 디렉터리}
 needs:
+  - test: [sh, -c, command -v docker]
+    else: "Docker is not installed: apt install docker.io"
   - test: [sh, -c, 'case "$0" in *-*) exit 1 ;; esac', <container>]
     else: "use a name without '-': systemd would create nested slices, and fencing would not find the container"
   - test: [docker, container, inspect, <container>]
@@ -27,3 +29,5 @@ needs:
     else: "Docker would restart the container after fencing or a reboot: docker update --restart=no NAME"
 prepare:
   - run: [docker, stop, <container>]
+    undo-if: [sh, -c, 'test "$(docker container inspect -f "{{.State.Running}}" "$0")" = true', <container>]
+    undo: [docker, start, <container>]

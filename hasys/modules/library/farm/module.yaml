@@ -1,15 +1,16 @@
 # Every server runs the service and gets a share of the clients. Use this for stateless services.
 name: farm
-version: "1"
+version: "2"
 proven: true
 title: {en: "Load-balanced service that runs on all servers", ko: "모든 서버에서 실행되는 부하 분산 서비스"}
+include: [address-check]
 parameters:
-  - name: address
-    type: address
-    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: unit
     type: unit
     title: {en: "Service name, for example nginx.service", ko: "서비스 이름, 예: nginx.service"}
+  - name: address
+    type: address
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: port
     type: port
     default: "80"
@@ -22,5 +23,7 @@ parameters:
 needs:
   - test: [systemctl, cat, <unit>]
     else: there is no service of that name; install it on every server
+listens:
+  - {port: <port>}
 prepare:
   - run: [systemctl, disable, --now, <unit>]

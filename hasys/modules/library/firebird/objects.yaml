@@ -11,12 +11,13 @@ spec: {address: <address>}
 apiVersion: hasys/v1
 kind: SystemdUnit
 metadata: {name: <group>-server, group: <group>}
-spec: {unit: <unit>, after: [<group>-data, <group>-ip], startTimeout: 10m}
+spec: {unit: <unit>, after: [<group>-data, <group>-config, <group>-ip], startTimeout: 10m}
 ---
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: <group>-answers, group: <group>}
 spec:
   tcp: {port: <port>}
+  atVirtualIP: <check-address>
   action: Restart
   restart: {resource: <group>-server, startTime: 60s}

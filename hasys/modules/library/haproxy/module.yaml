@@ -1,5 +1,5 @@
 name: haproxy
-version: "1"
+version: "2"
 proven: true
 title: {en: HAProxy in front of backend servers, ko: 백엔드 서버 앞단의 HAProxy}
 include: [cloud]

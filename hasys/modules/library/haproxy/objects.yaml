@@ -1,7 +1,7 @@
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: <group>}
-spec: {nodes: <nodes>, module: <module>}
+spec: {nodes: <nodes>, module: <module>, failover: {stopTimeout: 2m}}
 ---
 apiVersion: hasys/v1
 kind: VirtualIP

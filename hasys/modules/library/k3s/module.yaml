@@ -1,10 +1,10 @@
 name: k3s
-version: "2"
+version: "3"
 title: {en: "K3s server with its state", ko: "K3s 서버와 모든 상태"}
 about:
   en: "Based on the K3s documentation; this module is untested. One server runs at a time, with embedded SQLite. Agents connect to the virtual IP; add it with --tls-san."
   ko: "K3s 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 내장 SQLite를 쓰는 서버 하나가 실행됩니다. 에이전트는 대표 IP로 접속하며 --tls-san으로 추가하십시오."
-include: [storage, cloud]
+include: [storage, cloud, address-check]
 parameters:
   - name: address
     type: address
@@ -28,6 +28,8 @@ parameters:
 needs:
   - test: [systemctl, cat, k3s.service]
     else: "install k3s with the same version and token on every server"
+listens:
+  - {port: <port>}
 prepare:
   - run: [systemctl, disable, --now, k3s.service]
   # Pods outlive the service, and would write to the data while it is copied.

@@ -22,10 +22,15 @@ needs:
   - test: [virsh, version]
     else: "apt install libvirt-daemon-system qemu-system-x86"
 prepare:
+  - run: [sh, -c, 'virsh autostart --disable "$0" || true', <domain>]
+    undo-if: [sh, -c, 'virsh list --all --autostart --name | grep -qxF -- "$0"', <domain>]
+    undo: [virsh, autostart, <domain>]
   - run:
       - sh
       - -c
       - >-
-        virsh autostart --disable "$0"; virsh shutdown "$0" || exit 0;
+        virsh shutdown "$0" || exit 0;
         for n in $(seq 240); do virsh list --name | grep -qx "$0" || exit 0; sleep 1; done; virsh destroy "$0"
       - <domain>
+    undo-if: [sh, -c, 'virsh list --name | grep -qxF -- "$0"', <domain>]
+    undo: [sh, -c, 'virsh list --name | grep -qxF -- "$0" || virsh start "$0"', <domain>]

@@ -1,7 +1,7 @@
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: <group>}
-spec: {nodes: <nodes>, module: <module>}
+spec: {nodes: <nodes>, module: <module>, failover: {stopTimeout: 4m}}
 ---
 apiVersion: hasys/v1
 kind: VirtualIP
@@ -18,17 +18,16 @@ spec:
   exclude: [dev, etc, lib, pid, private, public, usr]      # Sockets and programs that are local to each server.
   firstCopy: <here>
 ---
-when: {data: directory}
+when: {config: replicated}
 apiVersion: hasys/v1
-kind: SystemdUnit
-metadata: {name: <group>-dovecot, group: <group>}
-spec: {unit: dovecot.service, after: [<group>-data, <group>-queue, <group>-ip]}
+kind: ReplicatedDirectory
+metadata: {name: <group>-dovecot-config, group: <group>}
+spec: {path: <dovecot-config-folder>, exclude: <config-exclude>, firstCopy: <here>}
 ---
-when: {data: "volume,disk"}
 apiVersion: hasys/v1
 kind: SystemdUnit
 metadata: {name: <group>-dovecot, group: <group>}
-spec: {unit: dovecot.service, after: [<group>-data, <group>-ip]}
+spec: {unit: dovecot.service, after: [<group>-data, <group>-queue, <group>-config, <group>-dovecot-config, <group>-ip]}
 ---
 apiVersion: hasys/v1
 kind: SystemdUnit
@@ -40,6 +39,7 @@ kind: Monitor
 metadata: {name: <group>-imap, group: <group>}
 spec:
   tcp: {port: 143, expect: OK}
+  atVirtualIP: <check-address>
   action: Restart
   restart: {resource: <group>-dovecot}
 ---
@@ -49,6 +49,7 @@ metadata: {name: <group>-smtp, group: <group>}
 spec:
   # systemd cannot identify Postfix's master process, and leftover processes keep the port open without a greeting.
   tcp: {port: 25, expect: "220"}
+  atVirtualIP: <check-address>
   interval: 2s
   timeout: 5s
   failures: 2

@@ -1,8 +1,8 @@
 name: mariadb
-version: "2"
+version: "3"
 title: {en: MariaDB or MySQL, ko: MariaDB 또는 MySQL}
 proven: true
-include: [storage, cloud]
+include: [storage, config, cloud, address-check]
 parameters:
   - name: address
     type: address
@@ -22,11 +22,31 @@ parameters:
     default: /run/mysqld/mysqld.sock
     find: [sh, -c, "$(command -v mariadbd || command -v mysqld || echo /usr/sbin/mysqld) --verbose --help 2>/dev/null | sed -n 's/^socket  *//p'"]
     title: {en: Socket path, ko: 소켓 경로}
+  - name: port
+    type: port
+    default: "3306"
+    advanced: true
+    find: [sh, -c, "$(command -v mariadbd || command -v mysqld || echo /usr/sbin/mysqld) --print-defaults | tr ' ' '\\n' | sed -n 's/^--port=//p' | tail -n 1"]
+    title: {en: Port, ko: 포트}
+  - name: config-folder
+    type: directory
+    when: {data: directory}
+    advanced: true
+    default: /etc/mysql
+    find: [sh, -c, 'for d in /etc/mysql /etc/my.cnf.d; do [ ! -d $d ] || echo $d; done']
+    title: {en: Configuration directory, ko: 설정 디렉터리}
 needs:
   - test: [sh, -c, "command -v mariadbd || command -v mysqld || test -x /usr/sbin/mysqld"]
     else: "no MariaDB or MySQL is installed: apt install mariadb-server"
+listens:
+  - port: <port>
+    addresses: [sh, -c, <file:listen-addresses.sh>, addresses, <unit>, bind]
+    setting: bind-address = 0.0.0.0
+  - port: <port>
+    addresses: [sh, -c, <file:listen-addresses.sh>, addresses, <unit>, networking]
+    setting: skip-networking = 0
 prepare:
   - run: [systemctl, disable, --now, <unit>]
 notes:
-  en: "Clients connect to <address>. If they cannot connect, set bind-address = 0.0.0.0 in the configuration on every server."
-  ko: "클라이언트는 <address>로 접속합니다. 접속되지 않으면 모든 서버의 설정에서 bind-address = 0.0.0.0으로 바꾸십시오."
+  en: "Clients connect to <address>, port <port>."
+  ko: "클라이언트는 <address>의 <port>번 포트로 접속합니다."

@@ -13,7 +13,7 @@ kind: SystemdUnit
 metadata: {name: <group>-server, group: <group>}
 spec:
   unit: <unit>
-  after: [<group>-data, <group>-ip]
+  after: [<group>-data, <group>-config, <group>-ip]
   startTimeout: 10m                   # Includes crash recovery.
 ---
 # Checks that the database responds to queries. If it does not, hasys restarts it and then fails the group over.
@@ -21,7 +21,8 @@ apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: <group>-answers, group: <group>}
 spec:
-  script: {command: [sh, -c, <file:mariadb-answers.sh>, answers, <socket>]}
+  script: {command: [sh, -c, <file:mariadb-answers.sh>, answers, <socket>, "<port>"]}
+  atVirtualIP: <check-address>
   timeout: 10s
   action: Restart
   restart: {resource: <group>-server, startTime: 60s}

@@ -1,7 +1,7 @@
 # 'hasys module check' runs this test. It installs the service on two servers and protects it with hasys. A client
 # writes while the service is killed, is moved, and loses its server. Replace this small service with your own. <name>
 # stands for the answer to a question.
-set: {unit: notes.service, folder: /srv/notes}
+set: {unit: notes.service, folder: /srv/notes, port: 7000}
 
 # The commands that set up a new server. This example appends one line for each connection to a file.
 server: |

@@ -1,11 +1,11 @@
 name: nfs
-version: "2"
+version: "3"
 proven: true
 title: {en: NFS file server, ko: NFS 파일 서버}
 about:
   en: "The NFS server fails over with the files. A replicated directory uses NFS-Ganesha. A volume or disk uses the kernel NFS server, which lets NFSv4 clients reclaim their locks."
   ko: "NFS 서버가 파일과 함께 절체됩니다. 복제 디렉터리는 NFS-Ganesha, 볼륨이나 디스크는 커널 NFS 서버입니다. 커널 서버는 NFSv4 클라이언트의 잠금을 유지합니다."
-include: [storage, cloud]
+include: [storage, cloud, address-check]
 parameters:
   - name: address
     type: address
@@ -25,7 +25,13 @@ needs:
     when: {data: "volume,disk"}
 prepare:
   # Free the port for the NFS server that hasys starts.
-  - run: [sh, -c, "for u in nfs-ganesha nfs-server; do ! systemctl cat $u.service >/dev/null 2>&1 || systemctl disable --now $u.service; done"]
+  - run: [sh, -c, "! systemctl cat $0 >/dev/null 2>&1 || systemctl disable --now $0", nfs-ganesha.service]
+    undo-if: [systemctl, is-active, -q, nfs-ganesha.service]
+    undo: [systemctl, enable, --now, nfs-ganesha.service]
+    when: {data: directory}
+  - run: [sh, -c, "! systemctl cat $0 >/dev/null 2>&1 || systemctl disable --now $0", nfs-server.service]
+    undo-if: [systemctl, is-active, -q, nfs-server.service]
+    undo: [systemctl, enable, --now, nfs-server.service]
     when: {data: directory}
 notes:
   en: "Clients mount <address>:<folder>. A server can run only one NFS group at a time. hasys, not systemd, starts the NFS server on the group's Active node."

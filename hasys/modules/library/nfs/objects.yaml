@@ -17,6 +17,7 @@ kind: Monitor
 metadata: {name: <group>-answers, group: <group>}
 spec:
   tcp: {port: 2049}
+  atVirtualIP: <check-address>
   action: Restart
   restart: {resource: <group>-share, startTime: 30s}
 ---

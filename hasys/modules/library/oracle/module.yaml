@@ -1,10 +1,10 @@
 name: oracle
-version: "2"
+version: "3"
 title: {en: Oracle Database, ko: Oracle Database}
 about:
   en: "Based on Oracle's documentation; this module is untested. The parameter file and listener.ora must be the same on all servers, with the virtual IP in listener.ora."
   ko: "Oracle 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 파라미터 파일과 listener.ora는 모든 서버에서 같아야 하고, listener.ora에는 대표 IP를 쓰십시오."
-include: [storage, cloud]
+include: [storage, cloud, address-check]
 parameters:
   - name: address
     type: address

@@ -1,8 +1,8 @@
 name: postgresql
-version: "3"
+version: "4"
 proven: true
 title: {en: PostgreSQL with a replica on every server, ko: 모든 서버에 데이터 사본이 있는 PostgreSQL}
-include: [storage, cloud]
+include: [storage, config, cloud, address-check]
 parameters:
   - name: address
     type: address
@@ -46,7 +46,15 @@ parameters:
     when: {data: "directory,volume,disk"}
     find: [sh, -c, 'echo "postgresql@${0%/*}-${0#*/}.service"', <cluster>]
     title: {en: Service name, ko: 서비스 이름}
+  - name: config-folder
+    type: directory
+    when: {data: directory}
+    advanced: true
+    find: [echo, /etc/postgresql/<cluster>]
+    title: {en: Configuration directory, ko: 설정 디렉터리}
 needs:
+  - test: [sh, -c, "ls /etc/postgresql/*/*/postgresql.conf"]
+    else: "no PostgreSQL is installed: apt install postgresql"
   - test: [test, -e, /etc/postgresql/<cluster>/postgresql.conf]
     else: "there is no PostgreSQL <cluster>: install the version that the other server has"
   - test: [sh, -c, 'test "$(pg_conftool -s "${0%/*}" "${0#*/}" show ssl)" = on', <cluster>]
@@ -54,7 +62,16 @@ needs:
     when: {data: "directory,volume,disk"}
 prepare:
   # Disable the start at boot, and let clients connect at the virtual IP.
-  - run: [sh, -c, 'cd "/etc/postgresql/$0" && sed -i s/^auto/manual/ start.conf && echo "listen_addresses = ''*''" >conf.d/hasys-clients.conf && { grep -qF " $1 " pg_hba.conf || echo "hostssl all all $1 scram-sha-256" >>pg_hba.conf; } && systemctl daemon-reload', <cluster>, <clients>]
+  - run: [sh, -c, 'sed -i s/^auto/manual/ "/etc/postgresql/$0/start.conf" && systemctl daemon-reload', <cluster>]
+    undo-if: [sh, -c, 'grep -q ^auto "/etc/postgresql/$0/start.conf"', <cluster>]
+    undo: [sh, -c, 'sed -i s/^manual/auto/ "/etc/postgresql/$0/start.conf" && systemctl daemon-reload', <cluster>]
+    when: {data: "directory,volume,disk"}
+  - run: [sh, -c, 'echo "listen_addresses = ''*''" >"/etc/postgresql/$0/conf.d/hasys-clients.conf"', <cluster>]
+    undo: [rm, -f, /etc/postgresql/<cluster>/conf.d/hasys-clients.conf]
+    when: {data: "directory,volume,disk"}
+  - run: [sh, -c, 'cd "/etc/postgresql/$0" && { grep -qF " $1 " pg_hba.conf || echo "hostssl all all $1 scram-sha-256" >>pg_hba.conf; }', <cluster>, <clients>]
+    undo-if: [sh, -c, '! grep -qF " $1 " "/etc/postgresql/$0/pg_hba.conf"', <cluster>, <clients>]
+    undo: [sed, -i, '\|^hostssl all all <clients> scram-sha-256$|d', /etc/postgresql/<cluster>/pg_hba.conf]
     when: {data: "directory,volume,disk"}
   - run: [systemctl, stop, <unit>]
     when: {data: "directory,volume,disk"}

@@ -32,7 +32,7 @@ kind: SystemdUnit
 metadata: {name: <group>-server, group: <group>}
 spec:
   unit: <unit>
-  after: [<group>-data, <group>-ip]
+  after: [<group>-data, <group>-config, <group>-ip]
   startTimeout: 10m                  # Includes crash recovery.
 ---
 # Checks that the database responds. If it does not, hasys restarts it and then fails the group over.
@@ -41,7 +41,8 @@ apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: <group>-answers, group: <group>}
 spec:
-  script: {command: [pg_isready, --cluster, <cluster>, -q]}
+  script: {command: [sh, -c, 'exec pg_isready --cluster "$0" -q ${HASYS_ADDRESS:+-h "$HASYS_ADDRESS"}', <cluster>]}
+  atVirtualIP: <check-address>
   timeout: 10s
   action: Restart
   restart: {resource: <group>-server, startTime: 60s}

@@ -11,7 +11,7 @@ spec: {address: <address>}
 apiVersion: hasys/v1
 kind: SystemdUnit
 metadata: {name: <group>-server, group: <group>}
-spec: {unit: <unit>, after: [<group>-data, <group>-ip], startTimeout: 10m}
+spec: {unit: <unit>, after: [<group>-data, <group>-config, <group>-ip], startTimeout: 10m}
 ---
 # The server also counts as healthy while it loads its data, requires a password or has reached its client limit.
 apiVersion: hasys/v1
@@ -19,6 +19,7 @@ kind: Monitor
 metadata: {name: <group>-answers, group: <group>}
 spec:
   script: {command: [sh, -c, <file:redis-answers.sh>, answers, "<port>"]}
+  atVirtualIP: <check-address>
   timeout: 10s
   action: Restart
   restart: {resource: <group>-server, startTime: 60s}

@@ -1,8 +1,8 @@
 name: samba
-version: "1"
+version: "2"
 title: {en: Windows shares (Samba), ko: 윈도우 공유 (Samba)}
 proven: true
-include: [storage, cloud]
+include: [storage, cloud, address-check]
 parameters:
   - name: address
     type: address
@@ -16,6 +16,8 @@ parameters:
 needs:
   - test: [systemctl, cat, smbd.service]
     else: "apt install samba"
+listens:
+  - {port: 445, setting: bind interfaces only = no}
 prepare:
   - run: [sh, -c, "grep -q '^include = /run/hasys/smb.conf' /etc/samba/smb.conf || echo 'include = /run/hasys/smb.conf' >>/etc/samba/smb.conf"]
   - run: [systemctl, enable, --now, smbd.service]

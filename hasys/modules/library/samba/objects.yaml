@@ -19,6 +19,7 @@ kind: Monitor
 metadata: {name: <group>-answers, group: <group>}
 spec:
   tcp: {port: 445}
+  atVirtualIP: <check-address>
   interval: 1s
   failures: 2
   action: Restart

@@ -1,10 +1,10 @@
 name: sqlserver
-version: "2"
+version: "3"
 title: {en: "SQL Server for Linux", ko: "리눅스용 SQL Server"}
 about:
   en: "Based on Microsoft's documentation; this module is untested. All servers need the same server name: run sp_dropserver, then sp_addserver with the name that clients use."
   ko: "마이크로소프트 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 서버 이름을 하나로 하십시오: sp_dropserver 후 클라이언트가 쓰는 이름으로 sp_addserver."
-include: [storage, cloud]
+include: [storage, cloud, address-check]
 parameters:
   - name: address
     type: address
@@ -28,5 +28,7 @@ parameters:
 needs:
   - test: [systemctl, cat, mssql-server.service]
     else: "install the same version of mssql-server on every server"
+listens:
+  - {port: <port>}
 prepare:
   - run: [systemctl, disable, --now, mssql-server.service]

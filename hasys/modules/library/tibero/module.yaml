@@ -1,10 +1,10 @@
 name: tibero
-version: "2"
+version: "3"
 title: {en: Tibero, ko: Tibero}
 about:
   en: "Based on TmaxTibero's documentation; this module is untested. The .tip file and the licence must exist on all servers."
   ko: "티맥스티베로 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. .tip 파일과 라이선스가 모든 서버에 있어야 합니다."
-include: [storage, cloud]
+include: [storage, cloud, address-check]
 parameters:
   - name: address
     type: address

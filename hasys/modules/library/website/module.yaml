@@ -1,16 +1,16 @@
 name: website
-version: "1"
+version: "2"
 title: {en: "A web server with its files (nginx or Apache)", ko: "웹 서버와 그 파일 (nginx 또는 Apache)"}
 proven: true
-include: [storage, cloud]
+include: [storage, config, cloud, address-check]
 parameters:
-  - name: address
-    type: address
-    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: unit
     type: unit
     find: [sh, -c, "for u in nginx apache2 httpd; do systemctl cat $u.service >/dev/null 2>&1 && echo $u.service && exit; done; exit 1"]
     title: {en: Service name, ko: 서비스 이름}
+  - name: address
+    type: address
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: folder
     type: directory
     default: /var/www
@@ -24,8 +24,17 @@ parameters:
     default: "80"
     find: [sh, -c, 'ss -Hltnp | grep "pid=$(systemctl show -p MainPID --value "$0")," | awk "{print \$4}" | sed "s/.*://" | sort -n', <unit>]
     title: {en: Port for the health check, ko: 상태 검사 포트}
+  - name: config-folder
+    type: directory
+    when: {data: directory}
+    advanced: true
+    default: /etc/nginx
+    find: [sh, -c, 'echo "/etc/${0%.service}"', <unit>]
+    title: {en: Configuration directory, ko: 설정 디렉터리}
 needs:
   - test: [systemctl, cat, <unit>]
     else: "there is no such service: apt install nginx"
+listens:
+  - {port: <port>, setting: listen <port>}
 prepare:
   - run: [systemctl, disable, --now, <unit>]

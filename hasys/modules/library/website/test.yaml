@@ -17,7 +17,7 @@ kill: "nginx: master"
 ---
 title: Apache
 packages: [apache2, curl]
-set: {unit: apache2.service, settings: /etc/apache2/conf-available/files.conf}
+set: {unit: apache2.service, config-folder: /etc/apache2}
 server: |
   install -d -o www-data /var/www/html/files
   cat >/etc/apache2/conf-available/files.conf <<end

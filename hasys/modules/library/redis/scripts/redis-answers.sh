@@ -1,6 +1,6 @@
-said=$(timeout 5 $(command -v redis-cli || command -v valkey-cli) -p "$1" ping 2>&1)
-case "$said" in
+output=$(timeout 5 $(command -v redis-cli || command -v valkey-cli) -h "${HASYS_ADDRESS:-127.0.0.1}" -p "$1" ping 2>&1)
+case "$output" in
   PONG|*LOADING*|*NOAUTH*|*"max number of clients"*) exit 0 ;;
 esac
-echo "$said" | tail -n 1
+echo "$output" | tail -n 1
 exit 1

@@ -1,0 +1,291 @@
+"""Tests for the checks before a module is installed, for the rollback of an installation, and for upgrades."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from collections.abc import Mapping, Sequence
+from typing import Any, cast
+from unittest.mock import AsyncMock
+
+import pytest
+
+from hasys.api.client import Client
+from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.manifest import load
+from hasys.model.errors import Refused, TimedOut
+from hasys.modules.builtin import builtin_modules
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import modules
+from hasys.workflows.module_preflight import may_accept_clients
+from hasys.workflows.module_upgrade import OBJECTS_KEY
+from hasys.workflows.per_site_virtual_ips import parse_virtual_address
+from tests.support.cli import virtual_time
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.messages import has_message, pattern
+
+VALUES = {
+    "address": "192.0.2.9/24", "unit": "mariadb.service", "folder": "/var/lib/mysql", "socket": "/run/m.sock",
+    "port": "3306", "data": "directory", "config-folder": "/etc/mysql", "config": "replicated", "config-exclude": "",
+    "cloud": "", "check-address": "yes",
+}  # fmt: skip
+GROUP, CONFIG = Ref("Group", "", "db"), Ref("ReplicatedDirectory", "db", "db-config")
+SERVER, OWN_MONITOR = Ref("SystemdUnit", "db", "db-server"), Ref("Monitor", "db", "disk")
+ADDITIONS = """\
+apiVersion: hasys/v1
+kind: Monitor
+metadata: {name: disk, group: db}
+spec: {volume: {path: /var/lib/mysql, usedLimit: 90}}
+---
+apiVersion: hasys/v1
+kind: VirtualIP
+metadata: {name: db-ip-backup, group: db}
+spec: {address: 192.0.2.10/24}
+"""
+
+
+class Servers(FakeCluster):
+    """Two servers on which MariaDB is enabled and running, with a store that prunes and deletes."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.units = {node: {"enabled", "active"} for node in ("n1", "n2")}
+        self.bind_address = {"n1": "0.0.0.0", "n2": "127.0.0.1"}
+        self.file_system, self.own_address_lines, self.failing = "ext2/ext3", "", ("", "")
+        self.history: list[str] = []
+        self.view.nodes.add(name="n1", addresses=["192.0.2.1"])
+
+    @property
+    def group(self) -> pb.Group:
+        return self.objects[GROUP].group
+
+    async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
+        operation = pb.Operation(spec=spec, status=pb.OperationStatus(state="Succeeded"))
+        if spec.type == pb.OperationSpec.Run:
+            exit_code, output = self._run(spec.node, shlex.join(spec.command))
+            operation.status.run.CopyFrom(pb.RunResult(exited=True, exit_code=exit_code, output=output))
+        else:
+            self.history.append(f"{pb.OperationSpec.Type.Name(spec.type)} {spec.node}".strip())
+        return operation
+
+    def _run(self, node: str, command: str) -> tuple[int, str]:
+        unit = self.units[node]
+        if self.failing[0] == node and self.failing[1] in command:
+            return 1, ""
+        if "disable --now" in command:
+            unit.clear()
+        for word, state in (("enable", "enabled"), ("start", "active")):
+            if f"systemctl {word} " in command:
+                unit.add(state)
+            if f"is-{state}" in command:
+                return int(state not in unit), ""
+        outputs = {
+            "stat -f": self.file_system,
+            "service bind": f"{self.bind_address[node]}\n/etc/mysql/server.cnf",
+            "grep -rn": self.own_address_lines,
+        }
+        return 0, next((output for part, output in outputs.items() if part in command), "")
+
+    async def apply(self, objects: Sequence[pb.Object], **options: bool) -> api.ApplyResponse:
+        if not options["dry_run"]:
+            self.history.append("apply")
+            if options["prune"]:
+                self.objects = {ref: obj for ref, obj in self.objects.items() if ref in set(map(ref_of, objects))}
+        return await super().apply(objects, **options)
+
+    async def delete(self, ref: Ref) -> api.DeleteResponse:
+        self.objects = {key: obj for key, obj in self.objects.items() if ref.name not in (key.name, key.group)}
+        return api.DeleteResponse()
+
+
+@pytest.fixture
+def servers(monkeypatch: pytest.MonkeyPatch) -> Servers:
+    monkeypatch.setattr(modules, "wait_until_running", AsyncMock(return_value=[]))
+    return Servers()
+
+
+def plan(servers: Servers, values: Mapping[str, str] = {}, *, is_upgrade: bool = False) -> modules.InstallPlan:
+    module, cluster = builtin_modules()["mariadb"], cast(Client, servers)
+    return virtual_time.run(
+        modules.plan_install(cluster, module, "db", ["n1", "n2"], {**VALUES, **values}, is_upgrade=is_upgrade)
+    )
+
+
+def install(servers: Servers, values: Mapping[str, str] = {}, *, is_upgrade: bool = False) -> None:
+    planned = plan(servers, values, is_upgrade=is_upgrade)
+    virtual_time.run(modules.execute_install(cast(Client, servers), planned, 60))
+
+
+def install_and_run_on(servers: Servers, node: str, values: Mapping[str, str] = {}) -> None:
+    servers.bind_address["n2"] = "0.0.0.0"
+    install(servers, values)
+    servers.group.status.phase, servers.group.status.assignment.node = "Running", node
+    servers.history.clear()
+
+
+@pytest.mark.parametrize(
+    ("hosts", "address", "expected"),
+    [
+        ("127.0.0.1 [::1]", "192.0.2.9/24", False),
+        ("localhost", "192.0.2.9/24", False),
+        ("127.0.0.53%lo 192.0.2.1", "192.0.2.9/24", False),
+        ("0.0.0.0", "2001:db8::9/64", False),
+        ("127.0.0.1 192.0.2.9", "192.0.2.9/24", True),
+        ("0.0.0.0", "192.0.2.9/24", True),
+        ("[::]", "2001:db8::9/64", True),
+        ("*", "192.0.2.9/24", True),
+        ("db.example.com", "192.0.2.9/24", True),
+        ("", "192.0.2.9/24", True),
+    ],
+)
+def test_listen_addresses_that_exclude_the_virtual_ip_are_recognized(hosts: str, address: str, expected: bool) -> None:
+    assert may_accept_clients(hosts.split(), parse_virtual_address(address)) == expected
+
+
+def test_configuration_is_replicated_and_mounted_before_the_service_starts(servers: Servers) -> None:
+    install(servers, {"config-exclude": "conf.d/host.cnf, ssl"})
+    config = servers.objects[CONFIG].replicated_directory.spec
+    assert (config.path, config.first_copy, list(config.exclude)) == ("/etc/mysql", "n1", ["conf.d/host.cnf", "ssl"])
+    assert "db-config" in servers.objects[SERVER].systemd_unit.spec.after
+
+
+@pytest.mark.parametrize(("node", "config"), [("n1", "replicated"), ("n2", "local")])
+def test_service_on_loopback_is_refused_with_the_setting_to_change(servers: Servers, node: str, config: str) -> None:
+    servers.bind_address[node] = "127.0.0.1"
+    with pytest.raises(Refused, match=f"{node}: .*'bind-address = 0.0.0.0' in /etc/mysql/server.cnf"):
+        install(servers, {"config": config})
+    assert all(servers.units.values())
+    install(servers, {"config": config, "check-address": "no"})
+    assert not servers.objects[Ref("Monitor", "db", "db-answers")].monitor.spec.at_virtual_ip
+
+
+def test_module_installs_without_new_features_while_a_member_is_old(servers: Servers) -> None:
+    servers.objects[Ref("Cluster", "", "shop")] = pb.Object(cluster=pb.Cluster(status=pb.ClusterStatus(level=19)))
+    servers.bind_address["n2"] = "0.0.0.0"
+    planned = plan(servers)
+    assert has_message(planned.warnings[0], "module_install.level_too_low")
+    objects = load([("plan", planned.manifest)]).objects
+    assert CONFIG not in map(ref_of, objects)
+    assert not any(obj.monitor.spec.at_virtual_ip for obj in objects)
+
+
+def test_configuration_stays_local_on_a_file_system_that_cannot_be_replicated(servers: Servers) -> None:
+    servers.file_system, servers.bind_address["n2"] = "overlayfs", "0.0.0.0"
+    planned = plan(servers)
+    assert has_message(planned.warnings[0], "module_install.config_file_system")
+    assert planned.values["config"] == "local"
+
+
+def test_missing_configuration_directory_is_refused(servers: Servers) -> None:
+    servers.failing = "n2", "stat -f"
+    with pytest.raises(Refused, match=pattern("module_install.config_missing", node="n2", path="/etc/mysql")):
+        plan(servers)
+
+
+def test_address_of_the_first_node_in_the_configuration_causes_a_warning(servers: Servers) -> None:
+    servers.own_address_lines = "/etc/mysql/server.cnf:7\n"
+    assert has_message(
+        plan(servers).warnings[0], "module_install.node_specific_config", lines="/etc/mysql/server.cnf:7"
+    )
+
+
+def test_failed_preparation_restores_each_server_as_it_was(servers: Servers) -> None:
+    servers.units["n2"], servers.failing = {"enabled"}, ("n2", "disable --now")
+    with pytest.raises(Refused, match=pattern("module_install.given_back", names="n1, n2")):
+        install(servers)
+    assert servers.units == {"n1": {"enabled", "active"}, "n2": {"enabled"}}
+
+
+def fail_after_apply(
+    monkeypatch: pytest.MonkeyPatch, servers: Servers, error: BaseException, state: str = "Failed", **in_sync: Any
+) -> None:
+    async def wait_until_running(*_: object) -> None:
+        servers.group.status.directories.CopyFrom(pb.CopySet(**in_sync))
+        servers.objects[SERVER].systemd_unit.status.state = state
+        raise error
+
+    monkeypatch.setattr(modules, "wait_until_running", wait_until_running)
+
+
+@pytest.mark.parametrize(
+    ("error", "in_sync", "node"),
+    [
+        (Refused("failed"), {}, "n1"),
+        (TimedOut("blocked"), {"writer": "n2", "members": {"n1": "a", "n2": "b"}}, "n1"),
+        (Refused("failed"), {"writer": "n2", "members": {"n2": "b"}}, "n2"),
+        (asyncio.CancelledError(), {}, "n1"),
+    ],
+)
+def test_failed_group_is_deleted_and_the_service_runs_only_where_the_data_is_current(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, error: BaseException, in_sync: dict[str, Any], node: str
+) -> None:
+    fail_after_apply(monkeypatch, servers, error, **in_sync)
+    with pytest.raises(type(error)):
+        install(servers)
+    assert GROUP not in servers.objects
+    assert {name: states for name, states in servers.units.items() if states} == {node: {"enabled", "active"}}
+
+
+def test_database_that_is_still_recovering_at_the_timeout_is_left_alone(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fail_after_apply(monkeypatch, servers, TimedOut("starting"), "Starting")
+    with pytest.raises(TimedOut):
+        install(servers)
+    assert (GROUP in servers.objects, any(servers.units.values()), servers.history) == (True, False, ["apply"])
+
+
+def test_undo_command_that_fails_is_printed(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
+    fail_after_apply(monkeypatch, servers, Refused("failed"))
+    servers.failing = "n1", "systemctl enable"
+    with pytest.raises(
+        Refused, match=pattern("module_install.undo_failed", command="systemctl enable mariadb.service")
+    ):
+        install(servers)
+
+
+@pytest.mark.parametrize("has_record", [True, False])
+def test_upgrade_deletes_only_what_the_module_created(servers: Servers, has_record: bool) -> None:
+    install_and_run_on(servers, "n1")
+    if not has_record:
+        del servers.group.spec.module.answers[OBJECTS_KEY]
+    servers.objects |= {ref_of(obj): obj for obj in load([("own", ADDITIONS)]).objects}
+    servers.objects[SERVER].systemd_unit.spec.after.append("db-ip-backup")
+    before = set(servers.objects)
+    install(servers, {"config": "local"}, is_upgrade=True)
+    assert before - set(servers.objects) == {CONFIG}
+    assert servers.objects[OWN_MONITOR].monitor.spec.volume.used_limit == 90
+    assert servers.objects[SERVER].systemd_unit.spec.after == ["db-data", "db-ip", "db-ip-backup"]
+
+
+def test_upgrade_keeps_the_settings_of_the_group_and_restarts_nothing(servers: Servers) -> None:
+    install_and_run_on(servers, "n2")
+    spec = servers.group.spec
+    spec.nodes[1].priority, spec.failover.mode = 200, spec.failover.Manual
+    spec.failover.stop_timeout.FromSeconds(5)
+    servers.group.metadata.labels["team"] = "shop"
+    servers.objects[CONFIG].replicated_directory.spec.first_copy = ""
+    install(servers, is_upgrade=True)
+    spec = servers.group.spec
+    assert ([node.priority for node in spec.nodes], spec.failover.mode) == ([100, 200], spec.failover.Manual)
+    assert (spec.failover.stop_timeout.seconds, dict(servers.group.metadata.labels)) == (120, {"team": "shop"})
+    assert (servers.objects[CONFIG].replicated_directory.spec.first_copy, servers.history) == ("", ["apply"])
+
+
+def test_upgrade_that_adds_the_configuration_restarts_the_group_on_the_active(servers: Servers) -> None:
+    install_and_run_on(servers, "n2", {"config": "local"})
+    servers.bind_address["n2"] = "127.0.0.1"
+    with pytest.raises(Refused, match=pattern("module_install.unreachable_service", node="n2")):
+        install(servers, is_upgrade=True)
+    servers.bind_address = {"n1": "127.0.0.1", "n2": "0.0.0.0"}
+    install(servers, is_upgrade=True)
+    assert (CONFIG in servers.objects, servers.history) == (True, ["Stop", "apply", "Start n2"])
+
+
+def test_upgrade_is_refused_if_its_monitor_would_restart_a_running_service(servers: Servers) -> None:
+    install_and_run_on(servers, "n2")
+    servers.monitor_errors["n2"] = "cannot connect"
+    with pytest.raises(Refused, match=pattern("module_install.monitor_would_fail", name="db-answers")):
+        install(servers, {"port": "3307"}, is_upgrade=True)
+    assert servers.history == []
