@@ -9,6 +9,7 @@ directory past the view, which needs Linux 5.12. While dpkg runs, a scratch laye
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import stat
 from collections.abc import Iterable, Iterator
@@ -117,6 +118,8 @@ def open_underlying_directory(path: str) -> tuple[int, int]:
         return visible, incarnation.mount_id(visible)
     try:
         with _detached_bind_mount(path, readonly=False) as tree:
+            if has_scratch_layer(path):  # dpkg has started meanwhile, so the tree may be the layer.
+                raise OSError(errno.EBUSY, os.strerror(errno.EBUSY))
             return os.open(".", flags, dir_fd=tree), incarnation.parent_mount_id(visible, view.parent)
     finally:
         os.close(visible)
