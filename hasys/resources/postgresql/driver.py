@@ -20,7 +20,7 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths
 from hasys.resources.application.service_restart_supervisor import RestartPolicy
-from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
+from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State, Supervision
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.v1 import objects_pb2 as pb
@@ -119,6 +119,7 @@ class PostgreSQLDriver(Driver):
                 self.context.wait_for_permit,
                 self._handle.peers,
                 self._allow_alone,
+                lambda: self.context.get_supervision() is not Supervision.MAINTENANCE,
             )
             if explain_deferral(self, result):
                 await self._wait_for_end_of_maintenance(replica, result)

@@ -128,6 +128,7 @@ class PostgresReplica:
         wait_for_permit: Callable[[], Awaitable[None]],
         peers: Callable[[], Sequence[Peer]],
         allow_alone: bool,
+        may_kill: Callable[[], bool] = lambda: True,
     ) -> ServiceExit:
         """Become the primary and run until cancelled. :attr:`status` shows Primary once commits are acknowledged.
 
@@ -137,7 +138,8 @@ class PostgresReplica:
         repeatedly.
 
         ``wait_for_permit`` is awaited before the promotion. If ``allow_alone`` is false, commits wait for a synchronous
-        standby instead of being acknowledged by a single replica.
+        standby instead of being acknowledged by a single replica. A server that stops responding is killed only once
+        ``may_kill`` returns True.
         """
         context = self._context
         try:
@@ -145,7 +147,7 @@ class PostgresReplica:
         except StartFailed as e:
             result = ServiceExit(str(e), e.code)
         except QueryFailed as e:
-            result = await self._diagnose_and_kill_server(e)
+            result = await self._diagnose_and_kill_server(e, may_kill)
         except (OSError, SubprocessError) as e:
             context.set_state(ReplicaState.CRASHED, str(e))
             raise TemporaryError(concat(context.cluster.data, ": ", e)) from None
@@ -167,10 +169,15 @@ class PostgresReplica:
                 )
         return result
 
-    async def _diagnose_and_kill_server(self, error: QueryFailed) -> ServiceExit:
+    async def _diagnose_and_kill_server(self, error: QueryFailed, may_kill: Callable[[], bool]) -> ServiceExit:
         """Return why the server did not answer. If it is still running it is useless, so kill it."""
-        with anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
-            return await self._context.server.wait_for_exit()
+        while True:
+            with anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
+                return await self._context.server.wait_for_exit()
+            if may_kill():
+                break
+            # An administrator may be shutting it down, and the last checkpoint can take minutes.
+            self._context.set_state(ReplicaState.STARTING, str(error))
         await self._context.server.kill()
         return ServiceExit(str(error))
 
