@@ -81,6 +81,7 @@ EXAMPLES: dict[str, list[str]] = {
     "maintenance status": ["hasys maintenance status"],
     "drain": ["hasys drain n1 --reason 'OS patches'"],
     "undrain": ["hasys undrain n1"],
+    "rolling": ["hasys rolling -- sh -c 'apt-get update && apt-get -y upgrade'", "hasys rolling --reboot"],
     "cancel": ["hasys cancel OPERATION"],
     "what-if": ["hasys what-if", "hasys what-if n1 --interface eth0"],
     "drill": ["hasys drill web --on n2"],

@@ -209,6 +209,12 @@ COMMANDS = {
         msg("help_summary.undrain", "Allow a drained node to run groups again."),
         _OPERATE,
     ),
+    "rolling": LazyCommand(
+        "hasys.cli.commands.rolling",
+        "rolling",
+        msg("help_summary.rolling", "Patch and reboot all members, one at a time."),
+        _OPERATE,
+    ),
     "cancel": LazyCommand(
         "hasys.cli.commands.operations",
         "cancel",

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 
 from hasys.model.cluster_view import Group, Operation, OperationType
 from hasys.model.coded_messages import join_texts, msg
+from hasys.model.node_jobs import is_job_command
 from hasys.model.placement_records import NodeState, Phase
 from hasys.placement import (
     directory_replica_eligibility,
@@ -148,7 +149,8 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
             if op.node
             else msg("placement.node_not_specified", "no node is specified")
         )
-    if is_for_node and not builder.nodes[op.node].runs_groups:
+    is_job = op.type is OperationType.RUN and is_job_command(op.command.split())
+    if is_for_node and not is_job and not builder.nodes[op.node].runs_groups:
         return msg(
             "placement.node_is_witness",
             "{node} is a witness: {reason}",
@@ -588,7 +590,8 @@ def _confirm_node_powered_off(builder: DecisionBuilder, op: Operation) -> str:
 # ---------------------------------------------------------------- running a command
 def _delegate_to_agent(builder: DecisionBuilder, op: Operation) -> str:
     """Mark the operation as running, which makes the agent on its node execute it."""
-    if builder.get_node_condition(op.node).is_lost or not builder.nodes[op.node].seen.agent_alive:
+    node = builder.nodes[op.node]  # On a witness, the store runs the operation.
+    if builder.get_node_condition(op.node).is_lost or (node.runs_groups and not node.seen.agent_alive):
         return msg(
             "placement.agent_unavailable",
             "{node} is not available to run the command: {reason}",

@@ -47,6 +47,7 @@ from hasys.store.sites import generations
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
+from hasys.store.witness_jobs import WitnessJobRunner
 from hasys.util.cancellation import run_until_cancelled
 
 log = logging.getLogger("hasys.store")
@@ -97,6 +98,7 @@ class Store:
         self.directory.subscribe(self._on_members_change)
         self.engine.on_change(self.assigned.invalidate_if_awaited_changed)
         self.engine.on_change(lambda: config.store_error_file.unlink(missing_ok=True))
+        self._jobs = None if config.me.runs_groups else WitnessJobRunner(config, self.machine)
         self._watchdogs: dict[str, float] = {}
         self._is_successor = asyncio.Event()
         self.machine.subscribe(self._on_cluster_change)
@@ -112,6 +114,7 @@ class Store:
             "leadership": lambda: self.leadership.run(lambda: self._timing.heartbeat / 2, self._on_lease_change),
             "takeover": self._raise_if_named_successor,
             "liveness": self._report_readiness_and_liveness,
+            **({"jobs": self._jobs.run} if self._jobs else {}),
         }
 
     async def _report_readiness_and_liveness(self) -> None:

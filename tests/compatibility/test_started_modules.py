@@ -37,6 +37,8 @@ def module_output(*argv: str) -> str:
         ("hasys.node.diagnostics_helper", "inventory monitor log"),
         ("hasys.node.diagnostics_helper log", "--follow"),
         ("hasys renew", ""),
+        ("hasys.node.witness_job_step", "config operation"),
+        ("hasys node job", "STEP ID COMMAND"),
         ("hasys.cli.package_hook", "config begin end pids --frontend"),
     ],
 )

@@ -179,6 +179,18 @@ def node_service(step: str, argument: str) -> None:
     click.echo(run_step(step, argument, config.name, config.path.parent))
 
 
+@node.command("job", hidden=True)
+@click.argument("step")
+@click.argument("job_id", metavar="ID")
+@click.argument("command", nargs=-1)
+def node_job(step: str, job_id: str, command: tuple[str, ...]) -> None:
+    """Run one step of 'hasys rolling' on this node. That command invokes this one on each node."""
+    from hasys.node.config_discovery import load_local_config
+    from hasys.node.jobs import run_step
+
+    click.echo(run_step(load_local_config(), step, job_id, command))
+
+
 @store.command("hold")
 @_CONFIG_OPTION
 @click.option("--out", "file", required=True, type=click.Path(path_type=Path), metavar="FILE",

@@ -173,10 +173,23 @@ def test_troubleshooting(servers: Servers, page: Reader) -> None:
 
 @pytest.mark.page("guides/maintenance.md")
 def test_maintenance(servers: Servers, page: Reader) -> None:
+    page.run_through("hasys rolling --status")
+    servers.wait_page(WEB, "Hello from n2")
+    run(servers, "n1", "hasys switchover web --to n1")
+    servers.wait_redundant("web")
+
     assert "Drained" in page.run_through("hasys status")
     servers.wait_page(WEB, "Hello from n2")
     page.run_through("hasys undrain")
     assert servers.wait_redundant("web")["active"] == "n2"
+
+    page.run_through("hasys maintenance on")
+    servers["n2"].run("kill $(pgrep -f 'http[.]server')")
+    servers.wait_success("n1", "hasys events web | grep RestartDeferred")
+    assert servers.get(WEB) == ""
+    page.run_through("hasys maintenance off")
+    servers.wait_page(WEB, "Hello from n2")
+    servers.wait_redundant("web")
 
     page.run_through("hasys pause")
     assert "automatic failover is paused" in run(servers, "n1", "hasys status")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.lab.cluster import group_of, hasys_command
+from hasys.lab.cluster import CommandFailed, group_of, hasys_command
 from hasys.lab.feed import Status
 from hasys.lab.shell import until
 from tests.proofs import proves
@@ -28,7 +28,7 @@ from tests.support.lab.environment import (
     lab_or_skip,
 )
 from tests.support.lab.instrumented import Cluster, Lab
-from tests.support.messages import english, has_message
+from tests.support.messages import english, has_message, pattern
 
 pytestmark = pytest.mark.lab
 
@@ -211,6 +211,41 @@ def test_fenced_unit_stays_down_despite_restart_always(scenario: Scenario) -> No
     assert scenario.env.settle() == scenario.standby
     assert unit_state(scenario, scenario.active) != "active"
     scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
+
+
+@proves("K1")
+def test_unit_is_left_alone_in_maintenance_and_stays_fenceable(scenario: Scenario) -> None:
+    cluster, active = scenario.env.cluster, scenario.active
+    cluster.hasys("maintenance", "on", GROUP)
+    try:
+        systemctl(scenario, active, "stop", UNIT)
+        assert has_message(scenario.wait_for_event("RestartDeferred", "web-unit"), "restart_deferral.maintenance")
+        cluster.wait(lambda status: group_of(status, GROUP)["phase"] == "Degraded", 10, "the stop to be reported")
+        assert unit_state(scenario, active) == "inactive"
+        systemctl(scenario, active, "start", UNIT)
+        cluster.wait_running(GROUP, active=active)
+        scenario.env.lab.partition([active], [scenario.standby, "w"])
+        until(lambda: unit_state(scenario, active) != "active", 10, f"{UNIT} to be fenced")
+        scenario.env.lab.heal()
+        cluster.wait(lambda status: group_of(status, GROUP)["phase"] == "Blocked", 20, "the group to wait")
+        assert unit_state(scenario, scenario.standby) != "active"
+    finally:
+        cluster.hasys("maintenance", "off", GROUP)
+    scenario.env.settle()
+
+
+@proves("K1")
+def test_rolling_run_stops_at_a_failure_and_continues(scenario: Scenario) -> None:
+    cluster = scenario.env.cluster
+    log = cluster.folder / "rolling.log"
+    (broken := scenario.env.machine("w").root / "run/broken").touch()
+    command = ("sh", "-c", f"test ! -e /run/broken && hostname >>{log}")
+    with pytest.raises(CommandFailed, match=pattern("rolling.command_failed", node="w", status=1)):
+        cluster.hasys("rolling", "--no-reboot", "--", *command, timeout=120)
+    broken.unlink()
+    assert has_message(cluster.hasys("rolling", "--continue", timeout=120), "cli_rolling.finished")
+    assert log.read_text().split() == [scenario.standby, "w", scenario.active]
+    assert scenario.env.settle() == scenario.standby
 
 
 @proves("B10")

@@ -1,0 +1,57 @@
+"""Run one job step on a witness, which has no agent, and report the result to the leader.
+
+The witness's store starts this as ``python -m hasys.node.witness_job_step CONFIG OPERATION``.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import sys
+from pathlib import Path
+
+from hasys.api.client import Client, from_node_config
+from hasys.api.schema.prose_fields import set_prose
+from hasys.config import NodeConfig
+from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError, Refused
+from hasys.model.node_jobs import JOB_COMMAND
+from hasys.node import jobs
+from hasys.store.witness_jobs import is_pending_job_step
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+
+async def run(config: NodeConfig, name: str) -> None:
+    """Run the operation if the leader confirms that it is pending. The local store may be replaying an old log."""
+    async with Client(from_node_config(config)) as cluster:
+        operation = (await cluster.get("Operation", name)).operation
+        if not is_pending_job_step(operation, config.name):
+            return
+        arguments = operation.spec.command[len(JOB_COMMAND) :]  # STEP ID [-- COMMAND...]
+        step, job_id = (*arguments, "", "")[:2]
+        result = pb.RunResult(exited=True)
+        try:
+            result.output = await asyncio.to_thread(jobs.run_step, config, step, job_id, arguments[3:])
+        except Refused as error:
+            result.exit_code, result.output = 1, str(error)
+        set_prose(result, outcome=msg("job.exit_status", "exit status {status}", status=result.exit_code))
+        await cluster.report(config.name, runs=[api.RunReport(operation=name, result=result)])
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description="Run a step of 'hasys rolling' on a witness. For internal use only.")
+    parser.add_argument("config", type=Path)
+    parser.add_argument("operation")
+    args = parser.parse_args()
+    try:
+        asyncio.run(run(load(args.config), args.operation))
+    except HasysError as error:
+        sys.stderr.write(f"{args.operation}: {error}\n")
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

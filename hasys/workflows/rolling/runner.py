@@ -1,0 +1,341 @@
+"""Carry out a rolling plan: drain a member, run the command, reboot, undrain, and wait for redundancy.
+
+Every step can be repeated, so a run continues from its saved plan after a failure, Ctrl-C or a reboot of this machine.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import shlex
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
+
+from hasys.api.schema.prose_fields import get_prose
+from hasys.model import cluster_level, node_jobs
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.node_jobs import JobReport
+from hasys.util import dataclass_json
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
+from hasys.workflows.progress import ProgressCallback
+from hasys.workflows.rolling import plan as plans
+from hasys.workflows.rolling.plan import RollingPlan
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+POLL_SECONDS = 1.0
+"""The interval between two checks of the cluster's status."""
+QUIET_SECONDS = 10.0
+"""The time before a wait is reported, and between two reports."""
+REBOOT_PROBE_SECONDS = 30.0
+"""The interval between requests to a member that was told to reboot but was not seen to go down."""
+STEP_MARGIN_SECONDS = 30.0
+"""The time that a job step may take in addition to its own wait."""
+REBOOT_COMMAND = ("sh", "-c", "sleep 2 && systemctl reboot")
+"""The delay lets the member report that the job has started, which would otherwise take a timeout to find out."""
+_REASON = "hasys rolling"
+
+
+@dataclass(frozen=True, slots=True)
+class RollingCallbacks:
+    """The caller's part in a run."""
+
+    save: Callable[[RollingPlan], None]
+    on_progress: ProgressCallback
+    on_output: Callable[[str], None]
+    """Receives the end of the output of a command that failed."""
+    before_reboot: Callable[[api.NodeView], None] = lambda node: None
+
+
+class _StepFailed(Refused):
+    """A job step could not be delivered or was refused. A member that restarts its agent causes this too."""
+
+
+class RollingRunner:
+    """One run. ``timeout`` limits each wait in seconds: for a drain, a command, a reboot and redundancy."""
+
+    def __init__(self, cluster: Client, plan: RollingPlan, timeout: float, callbacks: RollingCallbacks) -> None:
+        self.plan = plan
+        self._cluster = cluster
+        self._timeout = timeout
+        self._callbacks = callbacks
+
+    async def check_cluster(self) -> None:
+        """Raise ``Refused`` unless the cluster is ready for the run, without changing anything."""
+        status, level = await self._cluster.status(), cluster_level.ROUTINE_OPERATIONS
+        clusters = (await self._cluster.list("Cluster")).objects
+        if any(obj.cluster.status.level < level for obj in clusters):
+            raise Refused(cluster_level.upgrade_required_message(_REASON, level))
+        if obstacles := await self._find_obstacles(status):
+            raise Refused(
+                msg("rolling.unsafe", "no member can be taken out of service now: {reason}", reason=obstacles)
+            )
+
+    async def check_members(self) -> None:
+        """Raise ``Refused`` unless the caller may run commands and every member can run a job."""
+        for node in self.plan.pending:
+            try:
+                await self._run_job_step(node, node_jobs.CHECK, "none")
+            except _StepFailed as error:
+                raise Refused(
+                    msg(
+                        "rolling.cannot_run",
+                        "{node} cannot run the command ({reason}); leave it out with --skip {node}",
+                        node=node,
+                        reason=error,
+                    )
+                ) from None
+
+    async def run(self) -> None:
+        """Continue the plan to its end. Raises ``HasysError`` at the first failure, after saving the plan."""
+        steps = {
+            plans.DRAIN: self._drain,
+            plans.RUN: self._run,
+            plans.REBOOT: self._reboot,
+            plans.UNDRAIN: self._undrain,
+        }
+        self._update(error="")
+        try:
+            while not self.plan.is_finished:
+                self._forget_removed_members(await self._wait(_explain_no_quorum))
+                await (steps[self.plan.step] if self.plan.node else self._begin_next_member)()
+        except HasysError as error:
+            self._update(error=str(error))
+            raise
+
+    # ------------------------------------------------------------------------------------------------ steps
+
+    def _forget_removed_members(self, status: api.StatusResponse) -> None:
+        """Drop the members that have left the cluster, such as a server that was replaced after it did not return."""
+        names = {node.name for node in status.nodes}
+        self._update(pending=tuple(name for name in self.plan.pending if name in names))
+        if self.plan.node and self.plan.node not in names:
+            self._update(node="", step="", job="")
+
+    async def _begin_next_member(self) -> None:
+        await self._wait(self._find_obstacles)
+        if not self.plan.pending:
+            self._update(is_finished=True)
+            return
+        node, *pending = plans.sort_members(self.plan.pending, await self._cluster.status())
+        self._update(node=node, pending=tuple(pending), step=plans.DRAIN)
+
+    async def _drain(self) -> None:
+        """Move the groups away and wait until they run. Otherwise end the drain, so that they can return."""
+        node = self.plan.node
+        if await self._runs_groups(node):
+            self._report(msg("rolling.draining", "draining"))
+            try:
+                await self._request(pb.OperationSpec.Drain)
+                await self._wait(self._find_unmoved_groups)
+            except HasysError:
+                await self._request(pb.OperationSpec.Undrain)
+                self._update(node="", step="", pending=(node, *self.plan.pending))
+                raise
+        self._update(step=plans.RUN)
+
+    async def _run(self) -> None:
+        report, view = JobReport(), _find_node(self.plan.node, await self._wait(_explain_no_quorum))
+        if not self.plan.job and view.role != "Witness" and view.state == "Ready":  # It was undrained by hand.
+            self._update(step=plans.DRAIN)
+            return
+        if self.plan.command:
+            self._report(msg("rolling.running", "running {command}", command=shlex.join(self.plan.command)))
+            await self._start_job(self.plan.command)
+            report = await self._wait_for_job()
+            if report.exit_status != 0:
+                self._update(job="")  # The next attempt runs the command again.
+                self._callbacks.on_output(report.output)
+                raise Refused(_describe_failure(self.plan.node, report))
+        reboot = report.needs_reboot if self.plan.reboot is None else self.plan.reboot and not report.has_rebooted
+        if report.needs_reboot and not reboot:
+            self._report(msg("rolling.reboot_omitted", "a package asks for a reboot, but --no-reboot was given"))
+        self._update(step=plans.REBOOT if reboot else plans.UNDRAIN, job="")
+
+    async def _reboot(self) -> None:
+        node, next_probe = self.plan.node, 0.0
+        if not self.plan.job:
+            status = await self._wait(self._find_unavailable_peers)
+            self._report(msg("rolling.rebooting", "rebooting"))
+            self._callbacks.before_reboot(_find_node(node, status))
+
+        async def explain_not_rebooted(status: api.StatusResponse) -> str:
+            nonlocal next_probe
+            view = _find_node(node, status)
+            if not status.cluster.quorum or view.state not in ("Ready", "Drained"):
+                next_probe = 0.0
+            elif time.monotonic() >= next_probe and (view.role == "Witness" or view.HasField("figures")):
+                report = await self._run_job_step(node, node_jobs.START, self.plan.job, REBOOT_COMMAND)
+                next_probe = time.monotonic() + REBOOT_PROBE_SECONDS
+                if report.has_rebooted:
+                    return ""
+                if report.exit_status:
+                    self._update(job="")
+                    self._callbacks.on_output(report.output)
+                    raise Refused(_describe_failure(node, report))
+            return msg("rolling.not_rebooted", "{node} has not returned from its reboot", node=node)
+
+        self._update(job=self.plan.job or _new_job_id())
+        await self._wait(explain_not_rebooted)
+        self._update(step=plans.UNDRAIN, job="")
+
+    async def _undrain(self) -> None:
+        node = self.plan.node
+
+        async def undrain(status: api.StatusResponse) -> str:
+            if _find_node(node, status).role != "Witness":
+                await self._request(pb.OperationSpec.Undrain)
+            return ""
+
+        await self._wait(undrain)
+        self._report(msg("rolling.member_done", "done"))
+        self._update(node="", step="", done=(*self.plan.done, node))
+
+    # ------------------------------------------------------------------------------------------------ conditions
+
+    async def _find_obstacles(self, status: api.StatusResponse) -> str:
+        movable = []
+        for group in plans.affected_groups(self.plan.members, status) if status.cluster.policy else ():
+            switchover = pb.OperationSpec(type=pb.OperationSpec.Switchover, group=group.name)
+            if (
+                not group.redundant
+                and not (await self._cluster.what_if(api.WhatIfRequest(operation=switchover))).refused
+            ):
+                movable.append(group.name)
+        return join_texts("; ", dict.fromkeys(plans.find_obstacles(self.plan.members, status, movable)))
+
+    async def _find_unavailable_peers(self, status: api.StatusResponse) -> str:
+        """Describe the other members that are out of service. One may have failed while the command was running."""
+        peers = (node for node in status.nodes if node.name != self.plan.node)
+        unavailable = plans.find_unavailable_members(self.plan.members, peers)
+        return await _explain_no_quorum(status) or join_texts("; ", unavailable)
+
+    async def _find_unmoved_groups(self, status: api.StatusResponse) -> str:
+        """Describe the groups that do not run elsewhere yet. Raise ``Refused`` if one of them has failed."""
+        if reason := await _explain_no_quorum(status):
+            return reason
+        groups = plans.affected_groups([self.plan.node], status)
+        for group in groups:
+            if group.phase == "Failed":
+                raise Refused(plans.describe_phase(group))
+        unmoved = (group for group in groups if group.phase != "Running" or group.active == self.plan.node)
+        return join_texts("; ", map(plans.describe_phase, unmoved))
+
+    async def _wait(self, explain: Callable[[api.StatusResponse], Awaitable[str]]) -> api.StatusResponse:
+        """Return the first status for which ``explain`` returns "". Members may be unreachable meanwhile."""
+        deadline, announced, announce_at = time.monotonic() + self._timeout, "", time.monotonic() + QUIET_SECONDS
+        while True:
+            try:
+                status = await self._cluster.status()
+                if not (reason := await explain(status)):
+                    return status
+            except (Unavailable, Unknown, _StepFailed) as error:
+                reason = str(error)
+            if time.monotonic() >= deadline:
+                raise TimedOut(
+                    msg(
+                        "workflow.timed_out",
+                        "timed out after {seconds:g}s: {reason}",
+                        seconds=self._timeout,
+                        reason=reason,
+                    )
+                )
+            if reason != announced and time.monotonic() >= announce_at:
+                announced, announce_at = reason, time.monotonic() + QUIET_SECONDS
+                self._callbacks.on_progress(msg("rolling.waiting", "waiting: {reason}", reason=reason))
+            await asyncio.sleep(POLL_SECONDS)
+
+    # ------------------------------------------------------------------------------------------------ requests
+
+    async def _start_job(self, command: Sequence[str]) -> None:
+        async def start(status: api.StatusResponse) -> str:
+            await self._run_job_step(self.plan.node, node_jobs.START, self.plan.job, command)
+            return ""
+
+        self._update(job=self.plan.job or _new_job_id())
+        await self._wait(start)
+
+    async def _wait_for_job(self) -> JobReport:
+        report, node = JobReport(), self.plan.node
+
+        async def explain_running(status: api.StatusResponse) -> str:
+            nonlocal report
+            if (state := _find_node(node, status).state) == "Lost":
+                return msg("rolling.not_ready", "{name} is {state}", name=node, state=state)
+            report = await self._run_job_step(node, node_jobs.WAIT, self.plan.job)
+            running = msg(
+                "rolling.still_running",
+                "the command is still running on {node}; its output is in {path}",
+                node=node,
+                path=report.log_file,
+            )
+            return running if report.is_running else ""
+
+        await self._wait(explain_running)
+        return report
+
+    async def _run_job_step(self, node: str, step: str, job: str, command: Sequence[str] = ()) -> JobReport:
+        argv = [*node_jobs.JOB_COMMAND, step, job, *(["--", *command] if command else [])]
+        spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv, reason=_REASON)
+        seconds = STEP_MARGIN_SECONDS + (node_jobs.WAIT_SECONDS if step == node_jobs.WAIT else 0.0)
+        spec.timeout.FromSeconds(int(seconds))
+        status = (await run_operation(self._cluster, spec, seconds + TIMEOUT_MARGIN_SECONDS)).status
+        last_line = status.run.output.strip().rpartition("\n")[2]
+        if status.state == "Failed":
+            raise _StepFailed(last_line.removeprefix("hasys: ") or get_prose(status, "message"))
+        report: JobReport = dataclass_json.decode(JobReport, last_line.encode())
+        return report
+
+    async def _request(self, operation_type: pb.OperationSpec.Type.ValueType) -> None:
+        spec = pb.OperationSpec(type=operation_type, node=self.plan.node, reason=_REASON)
+        status = (await run_operation(self._cluster, spec, self._timeout)).status
+        if status.state == "Failed":
+            raise Refused(get_prose(status, "message"))
+
+    async def _runs_groups(self, node: str) -> bool:
+        return _find_node(node, await self._cluster.status()).role != "Witness"
+
+    def _update(self, **changes: Any) -> None:
+        self.plan = replace(self.plan, **changes)
+        self._callbacks.save(self.plan)
+
+    def _report(self, text: str) -> None:
+        self._callbacks.on_progress(concat(self.plan.node, ": ", text))
+
+
+async def _explain_no_quorum(status: api.StatusResponse) -> str:
+    return "" if status.cluster.quorum else msg("rolling.no_quorum", "the cluster has no quorum")
+
+
+def _find_node(name: str, status: api.StatusResponse) -> api.NodeView:
+    for node in status.nodes:
+        if node.name == name:
+            return node
+    raise Refused(msg("placement.node_not_found", "node {node} does not exist", node=name))
+
+
+def _new_job_id() -> str:
+    return f"{time.strftime('%Y%m%d-%H%M%S')}-{secrets.token_hex(2)}"
+
+
+def _describe_failure(node: str, report: JobReport) -> str:
+    if report.exit_status is None:
+        return msg(
+            "rolling.interrupted",
+            "the command on {node} was interrupted, for example by a reboot; its output is in {path}",
+            node=node,
+            path=report.log_file,
+        )
+    return msg(
+        "rolling.command_failed",
+        "the command failed on {node} with exit status {status}; its output is in {path}",
+        node=node,
+        status=report.exit_status,
+        path=report.log_file,
+    )
