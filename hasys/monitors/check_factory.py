@@ -77,7 +77,7 @@ class CheckFactory:
             "volume": lambda s: disk_health_check.VolumeCheck(s, runner, SerialThreadRunner(self._limiter)),
             "virtual_ip": lambda s: network_interface_check.VirtualIPCheck(s, agent, context.group),
             "traffic": interface_throughput_check.TrafficCheck,
-            "tcp": lambda s: tcp.TcpCheck(s, create_resolver(s.host or "127.0.0.1")),
+            "tcp": lambda s: tcp.TcpCheck(s, create_resolver(s.host or "127.0.0.1"), is_local=bool(address)),
             "http": lambda s: http.HttpCheck(
                 s, create_resolver(http.url_host(s.url)), SerialThreadRunner(self._limiter), timeout
             ),

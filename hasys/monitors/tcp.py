@@ -22,12 +22,16 @@ MAX_RESPONSE_BYTES = 64 * 1024
 
 NEXT_ADDRESS_SECONDS = 0.5
 """How long to wait for one address before trying the host's next address."""
+LOOPBACK_SOURCE_SECONDS = 0.2
+"""How long to wait for a connection from the loopback address, which gets no reply if the port is forwarded."""
 
 
 class TcpCheck(Check):
     """Connects to a port, optionally sends a request, and optionally waits for an expected text."""
 
-    def __init__(self, spec: mpb.TcpMonitor, resolver: HostResolver) -> None:
+    def __init__(self, spec: mpb.TcpMonitor, resolver: HostResolver, *, is_local: bool = False) -> None:
+        """Create the check. ``is_local`` means that the host is an address of this node."""
+        self._is_local = is_local
         self._spec = spec
         self._resolver = resolver
 
@@ -39,7 +43,7 @@ class TcpCheck(Check):
             return e.result
         started_at = time.monotonic()
         try:
-            stream = await _open_stream(addresses, self._spec.port)
+            stream = await _open_stream(addresses, self._spec.port, is_local=self._is_local)
         except OSError as e:
             return CheckResult(
                 msg("check.connection_failed", "cannot connect to {target}", target=target), _describe_error(e)
@@ -71,15 +75,27 @@ class TcpCheck(Check):
         return False
 
 
-async def _open_stream(addresses: Sequence[str], port: int) -> anyio.abc.SocketStream:
+async def _open_stream(addresses: Sequence[str], port: int, *, is_local: bool) -> anyio.abc.SocketStream:
     """Connect to a listener on ``port``, rejecting a self-connection. Raises ``OSError``."""
-    stream = await _connect_first_reachable(addresses, port)
+    stream = await _connect_from_loopback(addresses[0], port) if is_local else None
+    stream = stream or await _connect_first_reachable(addresses, port)
     try:
         reject_self_connection(stream.extra_attributes[SocketAttribute.raw_socket]())
     except OSError:
         await stream.aclose()
         raise
     return stream
+
+
+async def _connect_from_loopback(address: str, port: int) -> anyio.abc.SocketStream | None:
+    """Connect to an address of this node from the loopback address, or return None if that fails.
+
+    The default source is the address that the real clients on this node use too. MariaDB would block it for too many
+    aborted connections, and a mail server would delay its greeting while the DNS lookup of that address is slow.
+    """
+    with anyio.move_on_after(LOOPBACK_SOURCE_SECONDS), contextlib.suppress(OSError):
+        return await anyio.connect_tcp(address, port, local_host="::1" if ":" in address else "127.0.0.1")
+    return None
 
 
 async def _connect_first_reachable(addresses: Sequence[str], port: int) -> anyio.abc.SocketStream:

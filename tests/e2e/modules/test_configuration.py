@@ -24,6 +24,12 @@ kind: Monitor
 metadata: {name: own, group: mariadb}
 spec: {mount: {paths: [/var/lib/mysql]}}
 """
+TCP_MONITOR = """\
+apiVersion: hasys/v1
+kind: Monitor
+metadata: {name: port, group: mariadb}
+spec: {tcp: {port: 3306}, atVirtualIP: true}
+"""
 FAILS_AT_VIRTUAL_IP = "[Service]\nExecStartPre=/bin/sh -c '! grep -qF 10.77.0.100 /proc/net/fib_trie'\n"
 
 
@@ -42,6 +48,12 @@ def runner() -> Iterator[Play]:
 
 def bind(machine: Machine, address: str) -> None:
     machine.run("sed", "-i", f"s/^bind-address.*/bind-address = {address}/", SERVER_FILE)
+
+
+def block_hosts_after_one_error(machine: Machine, address: str) -> None:
+    """Set the limit, and name the node's addresses, because MariaDB counts errors only after a completed lookup."""
+    bind(machine, f"{address}\\nmax_connect_errors = 1")
+    machine.run("sh", "-c", "for ip in 10.77.0.100 $(hostname -I); do echo $ip database; done >>/etc/hosts")
 
 
 def unit_state(machine: Machine) -> list[str]:
@@ -133,13 +145,24 @@ def test_failed_installation_gives_the_service_back_and_can_be_repeated(runner: 
     assert {-1, -2} <= runner.there()
 
 
-def test_server_that_listens_only_at_the_virtual_ip_is_healthy_and_never_blocks_that_address(runner: Play) -> None:
+def test_server_that_listens_only_at_the_virtual_ip_is_healthy_and_never_blocks_its_node(runner: Play) -> None:
     """MariaDB blocks a host after ``max_connect_errors`` connections without a handshake, such as plain TCP checks."""
     cluster = runner.cluster
     n1 = cluster.machine("n1")
-    bind(n1, "10.77.0.100\\nmax_connect_errors = 1")
+    block_hosts_after_one_error(n1, "10.77.0.100")
     runner.install("--yes")
     for _ in range(3):
         n1.run("sh", "-c", "rm -f /run/hasys-mariadb-*")
         cluster.hasys("try", "mariadb-answers")
+    assert n1.run("mariadb", "-h", "10.77.0.100", "-u", "w", "-NBe", "select 1").strip() == "1"
+
+
+def test_tcp_monitor_does_not_make_mariadb_block_the_clients_on_the_active(runner: Play) -> None:
+    cluster = runner.cluster
+    n1 = cluster.machine("n1")
+    block_hosts_after_one_error(n1, "0.0.0.0")
+    runner.install("--yes")
+    cluster.apply(TCP_MONITOR)
+    for _ in range(3):
+        cluster.hasys("try", "port")
     assert n1.run("mariadb", "-h", "10.77.0.100", "-u", "w", "-NBe", "select 1").strip() == "1"

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, cast
 
+import anyio
 import pytest
 
 from hasys.api.schema import monitor_validation
@@ -65,6 +67,26 @@ def listening_at(address: str) -> Iterator[mpb.TcpMonitor]:
 async def test_service_must_respond_at_an_address_of_this_node(node: str, address: str, passes: bool) -> None:
     with listening_at(address) as tcp:
         assert (await run_on(node, spec_of(tcp=tcp))).ok == passes
+
+
+@pytest.mark.parametrize("drops_loopback", [False, True])
+async def test_tcp_check_prefers_the_loopback_source_but_does_not_need_it(
+    monkeypatch: pytest.MonkeyPatch, drops_loopback: bool
+) -> None:
+    connect, sources = anyio.connect_tcp, []
+
+    async def connect_tcp(address: str, port: int, local_host: str | None = None) -> anyio.abc.SocketStream:
+        sources.append(local_host)
+        if local_host and drops_loopback:
+            await anyio.sleep_forever()
+        return await connect(address, port, local_host=local_host)
+
+    monkeypatch.setattr(anyio, "connect_tcp", connect_tcp)
+    if not drops_loopback:
+        monkeypatch.setattr("hasys.monitors.tcp.LOOPBACK_SOURCE_SECONDS", math.inf)
+    with listening_at(REMOTE) as tcp:
+        assert (await run_on("dr1", spec_of(tcp=tcp))).ok
+    assert sources == (["127.0.0.1", None] if drops_loopback else ["127.0.0.1"])
 
 
 async def test_service_on_loopback_fails_over_without_restarts_and_stays_failed() -> None:
