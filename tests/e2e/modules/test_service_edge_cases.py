@@ -109,6 +109,16 @@ def test_redis_works_with_a_custom_port_a_password_and_few_connections() -> None
         assert runner.strike("move").lost == 0
 
 
+def test_redis_without_a_ping_command_is_healthy_and_its_rewritten_configuration_survives_a_power_loss() -> None:
+    with protected_service("redis", "echo 'rename-command PING \"\"' >>/etc/redis/redis.conf") as runner:
+        runner.cluster.hasys("try", "redis-answers")
+        first = runner.cluster.machine(runner.active)
+        assert first.run("sh", "-c", "redis-cli config set maxclients 77; redis-cli config rewrite") == "OK\nOK\n"
+        assert runner.strike("power").lost == 0
+        other = runner.cluster.machine(runner.active)
+        assert other.run("redis-cli", "config", "get", "maxclients").split() == ["maxclients", "77"]
+
+
 def test_redis_is_not_restarted_when_loading_outlasts_the_monitor_timeout() -> None:
     with protected_service("redis", ":", set={"config": "local"}) as runner:
         other = runner.cluster.machine(runner.cluster.nodes[1])
