@@ -44,8 +44,8 @@ def edit(what: Sequence[str], group: str, timeout: float) -> None:
     the resource. If the manifest is invalid, or if another user has changed the object in the meantime, nothing is
     applied and your file is kept.
 
-    To change a group that a module created, use 'hasys module upgrade GROUP --set NAME=VALUE' instead, because an
-    upgrade of the module reverts manual changes.
+    To change what a module defines, use 'hasys module upgrade GROUP --set NAME=VALUE' instead, because an upgrade of
+    the module reverts such changes.
     """
     selection = Selection(parse_targets(what), group)
     if len(selection.targets) != 1 or not selection.has_names:
@@ -92,7 +92,7 @@ async def _fetch_editable(cluster: ClusterClient, selection: Selection) -> tuple
         return obj, ""
     return obj, msg(
         "cli_edit.group_from_module",
-        "a module created group {group}, so 'hasys module upgrade' will revert manual changes",
+        "a module created group {group}, so 'hasys module upgrade' resets what the module defines",
         group=group,
     )
 

@@ -50,8 +50,8 @@ def _complete_module_name(ctx: click.Context, parameter: click.Parameter, incomp
 def module() -> None:
     """Make a service highly available from a few parameters.
 
-    A module is a template for one kind of service. The recommended way to protect a service is 'hasys module install'.
-    See 'hasys docs protect-a-service'.
+    A module is a template for one kind of service. For a running systemd service, start with 'hasys protect', which
+    uses a module where one fits. See 'hasys docs protect-a-service'.
     """
 
 
@@ -137,8 +137,8 @@ def install(
     service is restarted, and is given back if the installation fails. Run this command on the server that currently
     has the service.
 
-    This is the recommended way to protect a service. 'hasys module list' shows the modules; 'mirror' fits any systemd
-    service with one data directory. See 'hasys docs protect-a-service'.
+    'hasys module list' shows the modules. For a running systemd service, 'hasys protect' needs only an address. See
+    'hasys docs protect-a-service'.
     """
     definition = sources.load_module(name, partial(_confirm_trust_in_signer, key))
     _install(
