@@ -49,8 +49,8 @@ def test_group_from_a_module(servers: Servers, page: Reader) -> None:
         return servers["n2"].run(f'mariadb -h {address} -u app -psecret -N shop -e "{statement}"').output.split()
 
     primary, remote = "192.0.2.125", "198.51.100.125"
-    servers.boot("n1", "n2", software=["mariadb-server"], native_directories=["/var/lib"])
-    servers.boot("dr1", native_directories=["/var/lib"])
+    servers.boot("n1", "n2", software=["mariadb-server"], native_directories=["/var/lib", "/etc/mysql"])
+    servers.boot("dr1", native_directories=["/var/lib", "/etc/mysql"])
     servers.create_cluster()
     servers["n1"].run(f'mariadb -e "{EXISTING_DATA}"')
     servers.follow("guides/protect-a-service.md", "Protect the service")
