@@ -18,10 +18,12 @@ from anyio import to_thread
 from anyio.abc import TaskGroup
 
 from hasys.api.client import Client, from_node_config
+from hasys.api.client.context import targets_of
 from hasys.api.schema.kinds import Ref
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import Machine
 from hasys.config import ARBITER, TAKEOVER_POLICIES, NodeCommand, NodeConfig
+from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.guard import client as guard_client
 from hasys.linux import memory_lock, procfs
 from hasys.linux.sd_notify import Notifier
@@ -174,6 +176,8 @@ class Agent:
         quarantine = Quarantine(config.quarantine_index_dir)
         self.quarantine_reporter = QuarantineReporter(config.name, quarantine, self.cache, store.report)
         self.member_sender = StoreMembershipSender(self.cache, self.guard, store.set_servers, config.me)
+        if not config.me.has_store:  # On the other members, the store maintains the file.
+            self.member_sender.on_servers_change = ClientServerListUpdater(config, targets_of(config.voters)).update
         self.standby_sender = StandbyGroupsSender(self.cache, self.guard, config.name)
         self._outputs = OutputFiles(config.run_dir / "output")
         self._config = config

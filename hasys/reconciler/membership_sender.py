@@ -35,6 +35,8 @@ class StoreMembershipSender(ChangeSender):
         self._cache = cache
         self._guard = guard
         self._set_servers = set_servers
+        self.on_servers_change: Callable[[Sequence[str]], None] = lambda _: None
+        """Receives the voters' API endpoints whenever they change."""
         self._local = local
         self._servers: tuple[str, ...] = ()
         self._last_sent: tuple[int, tuple[StoreEndpoint, ...], int] = (0, (), 0)
@@ -64,6 +66,7 @@ class StoreMembershipSender(ChangeSender):
         if servers != self._servers:
             self._servers = servers
             self._set_servers(servers)
+            self.on_servers_change(servers)
         if not self._guard.is_connected:
             return
         stores = tuple(StoreEndpoint(member.name, member.addresses, member.lease_port) for member in members)

@@ -16,12 +16,14 @@ import signal
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 
+from hasys.api.client.context import targets_of
 from hasys.api.schema import max_supported_cluster_level
 from hasys.api.server import ApiServer
 from hasys.api.server.call_context import CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.api.server.what_if_service import WhatIfService
 from hasys.config import NodeConfig
+from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
@@ -95,6 +97,7 @@ class Store:
             get_primary_site=lambda: self.machine.primary_site,
         )  # fmt: skip
         self.status.get_lost_paths = lambda node: self.leadership.lost_paths.iter_paths_from_node(node)
+        self._client_servers = ClientServerListUpdater(config, targets_of(config.store_members))
         self.directory.subscribe(self._on_members_change)
         self.engine.on_change(self.assigned.invalidate_if_awaited_changed)
         self.engine.on_change(lambda: config.store_error_file.unlink(missing_ok=True))
@@ -161,6 +164,8 @@ class Store:
         """Pass the new members to the lease server, the API and the controllers. Consensus already knows them."""
         self.leases.set_members(self.directory.members)
         self.api.set_members(self.directory.members)
+        if self.directory.get(self.config.name) is not None:
+            self._client_servers.update(targets_of(member for member in self.directory.members if member.has_store))
         self.controllers.wake()
 
     def _on_cluster_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
