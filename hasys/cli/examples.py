@@ -9,7 +9,9 @@ from __future__ import annotations
 EXAMPLES: dict[str, list[str]] = {
     "demo": ["hasys demo", "hasys demo --manager"],
     "doctor": ["hasys doctor", "hasys doctor --config /etc/hasys/shop/n1/node.yaml"],
-    "init": ["hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12 --witness w=192.0.2.13"],
+    "init": [
+        "hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12 --witness w=192.0.2.13",
+    ],
     "join": ["hasys join TOKEN"],
     "protect": [
         "hasys protect mariadb --address 192.0.2.125",
@@ -122,12 +124,14 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys member add n3 --address 192.0.2.14",
         "hasys member add dr1 --role Observer --site busan --address 198.51.100.7",
     ],
-    "member remove": ["hasys member remove n3"],
+    "member include": ["hasys member include n3 web"],
+    "member remove": ["hasys member remove n3", "hasys member remove n3 --update-groups"],
     "member replace": ["hasys member replace n2 n4 --address 192.0.2.15"],
     "invite": ["hasys invite n2"],
     "leave": ["hasys leave"],
     "cert show": ["hasys cert show", "hasys cert show /etc/hasys/shop/n1"],
     "cert renew": ["hasys cert renew /etc/hasys/shop/n1 /etc/hasys/shop/client --ca /etc/hasys/shop/ca"],
+    "cert fetch-ca": ["hasys cert fetch-ca"],
     "cert issue": ["hasys cert issue lee --person --ca /etc/hasys/shop/ca --out /root/lee"],
     "install": ["hasys install --config /etc/hasys/shop/n1/node.yaml --start"],
     "uninstall": ["hasys uninstall"],

@@ -105,6 +105,11 @@ class Member:
             )
 
     @property
+    def is_administration_server(self) -> bool:
+        """Whether the member receives an administrator's certificate and the CA key when it joins."""
+        return self.has_store and self.runs_groups
+
+    @property
     def api_endpoints(self) -> tuple[str, ...]:
         """The endpoints of the member's API, one per network."""
         return tuple(endpoint(address, self.api_port) for address in self.addresses)

@@ -24,9 +24,9 @@ _SECRET_BYTES = 32
 _CA_README = """\
 This directory is the certificate authority (CA) of the cluster {cluster!r}.
 
-Anyone who has ca.key can issue certificates that the cluster trusts. No node needs it, so keep this directory in a safe
-place, off the servers. It is needed to renew certificates (they are valid for two years), to issue new ones and to add
-members (lease.secret is the secret that the stores share):
+Anyone who has ca.key can issue certificates that the cluster trusts, so protect this directory and its backups. It is
+needed to renew certificates (they are valid for two years), to issue new ones and to add or replace members
+(lease.secret is the secret that the stores share):
 
     hasys cert renew NODE_DIR --ca THIS_DIR
     hasys cert issue NAME --ca THIS_DIR --out DIR
@@ -45,7 +45,8 @@ def check_directories_absent(plan: ClusterPlan, out: Path) -> None:
             raise ConfigRefused(
                 msg(
                     "init.directory_exists",
-                    "{path} already exists and is not overwritten because its keys may be in use; choose another --out",
+                    "{path} already exists and is not overwritten because its keys may be in use; to start again "
+                    "after a mistake, run 'hasys init --undo', or choose another --out",
                     path=out / name,
                 )
             )
@@ -63,7 +64,8 @@ def write_cluster_directories(plan: ClusterPlan, out: Path) -> None:
     try:
         authority = CertificateAuthority.create(plan.cluster, plan.cluster_id)
         lease_secret = secrets.token_bytes(_SECRET_BYTES)
-        _write_ca_dir(staging_dir / "ca", authority, plan, lease_secret)
+        issued, secret_text = authority.issued, f"{lease_secret.hex()}\n".encode()
+        write_ca_dir(staging_dir / "ca", plan.cluster, issued.certificate_pem, issued.key_pem, secret_text)
         _write_admin_dir(staging_dir / "client", authority, plan)
         for member in plan.members:
             write_member_dir(staging_dir / member.name, member, authority, plan, lease_secret)
@@ -73,12 +75,13 @@ def write_cluster_directories(plan: ClusterPlan, out: Path) -> None:
         shutil.rmtree(staging_dir, ignore_errors=True)
 
 
-def _write_ca_dir(directory: Path, authority: CertificateAuthority, plan: ClusterPlan, lease_secret: bytes) -> None:
+def write_ca_dir(directory: Path, cluster: str, certificate: bytes, key: bytes, lease_secret: bytes) -> None:
+    """Create a CA directory from the contents of its three files."""
     directory.mkdir(mode=0o700)
-    create_and_sync_file(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
-    create_and_sync_file(directory / "ca.key", authority.issued.key_pem)
-    create_and_sync_file(directory / "lease.secret", lease_secret.hex() + "\n")
-    create_and_sync_file(directory / "README", _CA_README.format(cluster=plan.cluster), PUBLIC_MODE)
+    create_and_sync_file(directory / "ca.crt", certificate, PUBLIC_MODE)
+    create_and_sync_file(directory / "ca.key", key)
+    create_and_sync_file(directory / "lease.secret", lease_secret)
+    create_and_sync_file(directory / "README", _CA_README.format(cluster=cluster), PUBLIC_MODE)
 
 
 def _write_admin_dir(directory: Path, authority: CertificateAuthority, plan: ClusterPlan) -> None:

@@ -23,6 +23,9 @@ MANAGER_SUFFIX = ".manager"
 """The suffix of a directory that is prepared for a web manager. It is unambiguous because member names have no dot."""
 TOKEN_LIFETIME_SECONDS = 3600.0
 """Time for which a join token is valid."""
+LOG_FILE = "door.log"
+"""The join server's log in the cluster directory."""
+_LOCK_FILE = ".door"
 _MAX_INVITATIONS = 200
 """The number of invitations that are retained, so that an expired token can be distinguished from an invalid one."""
 
@@ -60,6 +63,10 @@ class InvitationList:
         earlier = tuple(replace(entry, ends=0.0) if entry.member == member else entry for entry in self.all)
         new = Invitation(member, secret, uptime() + TOKEN_LIFETIME_SECONDS, boot_id())
         return replace(self, all=(*earlier, new)[-_MAX_INVITATIONS:])
+
+    def is_awaited(self, member: str) -> bool:
+        """Return whether the latest invitation for ``member`` was never used, whether or not it has expired."""
+        return next((not entry.taken_by for entry in reversed(self.all) if entry.member == member), False)
 
     def with_invitation_used(self, secret: str, client_id: str) -> InvitationList:
         """Return a list in which the invitation with ``secret`` is marked as used by the client ``client_id``."""
@@ -103,12 +110,18 @@ def write(cluster_dir: Path, invitations: InvitationList) -> None:
     replace_file(invitations_path(cluster_dir), json.dumps(asdict(invitations), indent=1).encode() + b"\n")
 
 
+def remove_files(cluster_dir: Path) -> None:
+    """Remove the invitations, which makes a running join server exit, and the server's lock and log."""
+    for file in (invitations_path(cluster_dir), cluster_dir / _LOCK_FILE, cluster_dir / LOG_FILE):
+        file.unlink(missing_ok=True)
+
+
 def acquire_server_lock(cluster_dir: Path) -> int | None:
     """Take the join server's lock and return its descriptor, or None if a join server is already running.
 
     The lock is held for as long as any process has the descriptor open.
     """
-    fd = os.open(cluster_dir / ".door", os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+    fd = os.open(cluster_dir / _LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -83,7 +83,7 @@ class JoinServer:
 
     def is_expecting_clients(self) -> bool:
         """Return whether a client may still connect, either to join or because it missed the final confirmation."""
-        if self._failures.total() >= MAX_FAILURES:
+        if self._failures.total() >= MAX_FAILURES or not invitations.invitations_path(self._cluster_dir).exists():
             return False
         is_lingering = bool(self._connections) or time.monotonic() < self._last_activity + LINGER_SECONDS
         return is_lingering or any(invitation.is_usable() for invitation in self._reload_invitations().all)

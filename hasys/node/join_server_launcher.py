@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
+from hasys.api.client.caller_certificate_identity import server_admin_name
 from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
 from hasys.config import NodeConfig, endpoint
@@ -27,14 +28,16 @@ from hasys.node.pki import CertificateAuthority
 from hasys.util.files import lock_directory
 
 
-def invite_members(cluster_dir: Path, names: Sequence[str], port: int | None = None) -> list[tuple[str, JoinToken]]:
+def invite_members(
+    cluster_dir: Path, names: Sequence[str], port: int | None = None, ca_dir: Path | None = None
+) -> list[tuple[str, JoinToken]]:
     """Return a new join token for each named member, and ensure that a join server is running.
 
-    Raises ``HasysError`` or ``OSError``.
+    ``ca_dir`` defaults to the CA in ``cluster_dir``. Raises ``HasysError`` or ``OSError``.
     """
     local_config = load_local_member(cluster_dir)
     for name in names:
-        _prepare_member_dir(cluster_dir, name)
+        _prepare_member_dir(cluster_dir, name, ca_dir or cluster_dir / "ca")
     with lock_directory(cluster_dir), ExitStack() as stack:
         invitation_list = invitations.read(cluster_dir)
         lock_fd = invitations.acquire_server_lock(cluster_dir)
@@ -79,7 +82,7 @@ def load_local_member(cluster_dir: Path) -> NodeConfig:
     )
 
 
-def _prepare_member_dir(cluster_dir: Path, name: str) -> None:
+def _prepare_member_dir(cluster_dir: Path, name: str, ca_dir: Path) -> None:
     """Check that a member's directory exists, and add an administrator's certificate if the member needs one.
 
     A server that keeps the log and runs groups gets its own certificate for its administrators. The other members use
@@ -97,13 +100,13 @@ def _prepare_member_dir(cluster_dir: Path, name: str) -> None:
             )
         )
     config = load(cluster_dir / name)
-    client_dir, ca_dir = cluster_dir / name / "client", cluster_dir / "ca"
-    if client_dir.exists() or not (config.me.has_store and config.me.runs_groups) or not (ca_dir / "ca.key").exists():
+    client_dir = cluster_dir / name / "client"
+    if client_dir.exists() or not config.me.is_administration_server or not (ca_dir / "ca.key").exists():
         return
     staging_dir = cluster_dir / name / ".client"
     shutil.rmtree(staging_dir, ignore_errors=True)
     authority = CertificateAuthority.load(ca_dir)
-    admin = authority.issue_admin_certificate(f"admin-{name}"[:63])
+    admin = authority.issue_admin_certificate(server_admin_name(name))
     write_client_dir(staging_dir, authority, admin, config.cluster, api_endpoints(config.members))
     staging_dir.rename(client_dir)
 
@@ -141,7 +144,7 @@ def _spawn_join_server(cluster_dir: Path, lock_fd: int, listeners: Sequence[sock
         str(cluster_dir.resolve()),
         *map(str, inherited_fds),
     ]
-    log_path = str(cluster_dir.resolve() / "door.log")
+    log_path = str(cluster_dir.resolve() / invitations.LOG_FILE)
     file_actions = [
         (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
         (os.POSIX_SPAWN_OPEN, 1, log_path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600),

@@ -10,6 +10,8 @@ from dataclasses import replace
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
+from hasys.node import invitations
+from hasys.node.certificate_renewal import find_local_ca
 from hasys.node.systemd_unit_installer import remove_drop_ins, remove_service
 from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
@@ -53,7 +55,10 @@ async def was_removed(config: NodeConfig, timeout: float = MEMBERSHIP_QUERY_SECO
 
 def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
     """End the membership, remove the service, and delete the keys and data. An interrupted call can be repeated."""
-    asyncio.run(_remove_from_cluster(config, on_progress))
+    is_member = not asyncio.run(was_removed(config))
+    ca_has_copy = is_member and asyncio.run(_is_ca_on_another_server(config))  # Only a member can find that out.
+    if is_member:
+        asyncio.run(_remove_from_cluster(config, on_progress))
     remove_service(config, on_progress)
     if RoleLock(config.run_dir, "store").is_held() or RoleLock(config.run_dir, "agent").is_held():
         raise Refused(
@@ -65,12 +70,22 @@ def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
             )
         )
     remove_drop_ins(config)
+    if ca_has_copy:
+        shutil.rmtree(config.path.parent.parent / "ca")
     _remove_member_files(config, on_progress)
+
+
+async def _is_ca_on_another_server(config: NodeConfig) -> bool:
+    """Return whether this machine has the CA key and another server confirms that it has the key too."""
+    from hasys.node.ca_distribution import survey_servers
+
+    return find_local_ca(config) is not None and bool((await survey_servers(config)).holders)
 
 
 async def _remove_from_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
     """Drain this node and remove its membership. If either step fails, undrain the node again."""
     from hasys.api.client import Client, load_context
+    from hasys.api.schema.errors import NotAMember
 
     name, settings = config.name, config.path.parent.parent / "client" / "client.yaml"
     client_context = load_context(settings)
@@ -84,8 +99,11 @@ async def _remove_from_cluster(config: NodeConfig, on_progress: ProgressCallback
                 path=config.path,
             )
         )
-    async with Client(client_context) as client:
-        was_member = await evacuate_and_remove(client, name, on_progress)
+    try:
+        async with Client(client_context) as client:
+            was_member = await evacuate_and_remove(client, name, on_progress)
+    except NotAMember:  # The cluster rejects the administrator's certificate of a removed server.
+        return
     if was_member:
         on_progress(
             msg(
@@ -97,7 +115,7 @@ async def _remove_from_cluster(config: NodeConfig, on_progress: ProgressCallback
 def _remove_member_files(config: NodeConfig, on_progress: ProgressCallback) -> None:
     """Remove the member directory and, unless the CA is on this machine, the client settings.
 
-    The CA is never removed, because this machine may have its only copy.
+    A CA that is still present may be the only copy, so it is kept.
     """
     member_dir = config.path.parent
     cluster_dir = member_dir.parent
@@ -105,15 +123,16 @@ def _remove_member_files(config: NodeConfig, on_progress: ProgressCallback) -> N
     if (cluster_dir / "ca").exists():
         on_progress(
             msg(
-                "leave.removed_except_ca",
-                "removed {member_dir}; {cluster_dir} still contains the CA, which is needed to add members, so "
-                "move it to another member",
+                "leave.removed_ca_kept",
+                "removed {member_dir}; {cluster_dir} still contains the CA, because no other server confirmed that it "
+                "has the key; check that with 'hasys doctor' on a server before you delete the directory",
                 member_dir=member_dir,
                 cluster_dir=cluster_dir,
             )
         )
         return
     shutil.rmtree(cluster_dir / "client", ignore_errors=True)
+    invitations.remove_files(cluster_dir)
     with suppress(OSError):
         cluster_dir.rmdir()
     on_progress(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Sequence
 from dataclasses import replace
 
 from hasys.config import Member, NodeConfig
@@ -28,6 +29,7 @@ def wait_for_cluster(config: NodeConfig) -> str:
 async def _poll_cluster(config: NodeConfig) -> str:
     from hasys.api.client import Client, from_node_config
 
+    unused = ""
     problem = msg("join.local_server_unreachable", "the server on this machine does not respond")
     deadline = asyncio.get_running_loop().time() + TIMEOUT_SECONDS
     async with Client(replace(from_node_config(config), patience=_POLL_SECONDS)) as client:
@@ -38,9 +40,12 @@ async def _poll_cluster(config: NodeConfig) -> str:
                 pass
             else:
                 if status.cluster.quorum and not (unready := _describe_unready_members(status)):
-                    return _describe_ready_cluster(config.cluster, status)
+                    return _describe_ready_cluster(config.cluster, status) + _describe_unused(config, status)
                 if status.cluster.quorum:
                     problem = msg("join.members_not_ready", "it has quorum, but {reason}", reason=unready)
+                    unused = _describe_unused(config, status)
+                    if _is_settled(config.name, status):
+                        break
                 elif unreachable := await asyncio.to_thread(_describe_unreachable_voters, config):
                     return msg(
                         "join.cluster_not_ready",
@@ -51,11 +56,14 @@ async def _poll_cluster(config: NodeConfig) -> str:
                 else:
                     problem = msg("join.no_leader_yet", "no leader yet")
             await asyncio.sleep(_POLL_SECONDS)
-    return msg(
-        "join.cluster_check_again",
-        "cluster {cluster}: {reason}; check again with: hasys status",
-        cluster=config.cluster,
-        reason=problem,
+    return (
+        msg(
+            "join.cluster_check_again",
+            "cluster {cluster}: {reason}; check again with: hasys status",
+            cluster=config.cluster,
+            reason=problem,
+        )
+        + unused
     )
 
 
@@ -72,6 +80,29 @@ def _describe_ready_cluster(cluster: str, status: api.StatusResponse) -> str:
         "Next, on the server that runs your service: hasys protect UNIT",
     )
     return concat(ready, ". ", next_step)
+
+
+def _is_settled(name: str, status: api.StatusResponse) -> bool:
+    """Return whether the member ``name`` is ready in an established cluster, whose lost members may never return."""
+    states = {node.name: node.state for node in status.nodes}
+    return bool(status.groups) and states.get(name) == "Ready" and set(states.values()) <= {"Ready", "Drained", "Lost"}
+
+
+def _describe_unused(config: NodeConfig, status: api.StatusResponse) -> str:
+    """Return a further line that names the groups that cannot run on this member, or "" if there are none."""
+    groups = [group.name for group in status.groups if config.name not in group.nodes]
+    return concat("\n", describe_groups_without_node(config.name, groups)) if groups and config.me.runs_groups else ""
+
+
+def describe_groups_without_node(node: str, groups: Sequence[str]) -> str:
+    """Return a message that names the groups that will not use a new server, and the command that changes this."""
+    return msg(
+        "join.groups_without_node",
+        "these groups will not use {node}: {groups}; unless {node} replaces another server, install their software "
+        "there and run 'hasys member include {node} GROUP'",
+        node=node,
+        groups=", ".join(groups),
+    )
 
 
 def _describe_unready_members(status: api.StatusResponse) -> str:

@@ -65,12 +65,20 @@ def _sync_node(command: store_pb2.Command, member: Member, machine: ClusterState
 
 
 def _delete_removed_member_nodes(command: store_pb2.Command, stores: set[str], machine: ClusterStateMachine) -> None:
-    """Delete the Node objects of members that were removed from the log's membership."""
+    """Delete the Node objects of members that were removed from the log's membership, and record removed servers."""
+    servers = set()
     for obj in machine.list("Node"):
         name = obj.node.metadata.name
-        if member_from_proto(name, obj.node.spec).has_store and name not in stores:
+        if (member := member_from_proto(name, obj.node.spec)).has_store and name not in stores:
             command.mutations.add(delete=pb.Key(kind="Node", name=name))
             command.mutations.add(record=cluster_event("MembersChanged", node=name))
+            if member.is_administration_server:
+                servers.add(name)
+    cluster = machine.cluster()
+    if servers and cluster is not None and machine.cluster_level >= cluster_level.ROUTINE_OPERATIONS:
+        desired = wrap(cluster)
+        desired.cluster.status.removed_servers.extend(sorted(servers.difference(cluster.status.removed_servers)))
+        command.mutations.add(put_status=desired, expect_version=cluster.metadata.resource_version)
 
 
 def build_cluster_id_command(config: NodeConfig, machine: ClusterStateMachine) -> store_pb2.Command | None:

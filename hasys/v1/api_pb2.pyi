@@ -44,6 +44,56 @@ Stale: Consistency.ValueType  # 1
 Global___Consistency: _TypeAlias = Consistency  # noqa: Y015
 
 @_typing.final
+class GetCaRequest(_message.Message):
+    """Requests the state of the CA key on one machine."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    INCLUDE_KEY_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    """If empty, the node that receives the call."""
+    include_key: _builtins.bool
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        include_key: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["include_key", b"include_key", "node", b"node"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetCaRequest: _TypeAlias = GetCaRequest  # noqa: Y015
+
+@_typing.final
+class GetCaResponse(_message.Message):
+    """Holds the state of the CA key on one machine."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRESENT_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    present: _builtins.bool
+    key: _builtins.bytes
+    """With `include_key`: the private key in PEM format."""
+    def __init__(
+        self,
+        *,
+        present: _builtins.bool = ...,
+        key: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "present", b"present"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetCaResponse: _TypeAlias = GetCaResponse  # noqa: Y015
+
+@_typing.final
 class ApplyRequest(_message.Message):
     """Lists the objects to create or update."""
 

@@ -1004,6 +1004,11 @@ class NodesStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.TryMonitorRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.TryMonitorResponse.FromString,
                 _registered_method=True)
+        self.GetCa = channel.unary_unary(
+                '/hasys.v1.Nodes/GetCa',
+                request_serializer=hasys_dot_v1_dot_api__pb2.GetCaRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.GetCaResponse.FromString,
+                _registered_method=True)
 
 
 class NodesServicer:
@@ -1032,6 +1037,14 @@ class NodesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetCa(self, request, context):
+        """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
+        certificate that is connected directly to that machine.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_NodesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -1049,6 +1062,11 @@ def add_NodesServicer_to_server(servicer, server):
                     servicer.TryMonitor,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.TryMonitorRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.TryMonitorResponse.SerializeToString,
+            ),
+            'GetCa': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetCa,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.GetCaRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.GetCaResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -1134,6 +1152,33 @@ class Nodes:
             '/hasys.v1.Nodes/TryMonitor',
             hasys_dot_v1_dot_api__pb2.TryMonitorRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.TryMonitorResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetCa(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Nodes/GetCa',
+            hasys_dot_v1_dot_api__pb2.GetCaRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.GetCaResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -353,6 +353,10 @@ class NodesStub:
     """Streams the newest log lines. With `follow`, it continues with every new line."""
     TryMonitor: _grpc.UnaryUnaryMultiCallable[_api_pb2.TryMonitorRequest, _api_pb2.TryMonitorResponse]
     """Runs one check of a monitor, which need not be stored yet. The result triggers no action."""
+    GetCa: _grpc.UnaryUnaryMultiCallable[_api_pb2.GetCaRequest, _api_pb2.GetCaResponse]
+    """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
+    certificate that is connected directly to that machine.
+    """
 
 @_typing.type_check_only
 class NodesAsyncStub(NodesStub):
@@ -367,6 +371,10 @@ class NodesAsyncStub(NodesStub):
     """Streams the newest log lines. With `follow`, it continues with every new line."""
     TryMonitor: _aio.UnaryUnaryMultiCallable[_api_pb2.TryMonitorRequest, _api_pb2.TryMonitorResponse]  # type: ignore[assignment]
     """Runs one check of a monitor, which need not be stored yet. The result triggers no action."""
+    GetCa: _aio.UnaryUnaryMultiCallable[_api_pb2.GetCaRequest, _api_pb2.GetCaResponse]  # type: ignore[assignment]
+    """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
+    certificate that is connected directly to that machine.
+    """
 
 class NodesServicer(metaclass=_abc_1.ABCMeta):
     """Inspects one machine, with or without a leader. The store on that machine responds; other stores forward the call to
@@ -396,6 +404,16 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_api_pb2.TryMonitorResponse, _abc.Awaitable[_api_pb2.TryMonitorResponse]]:
         """Runs one check of a monitor, which need not be stored yet. The result triggers no action."""
+
+    @_abc_1.abstractmethod
+    def GetCa(
+        self,
+        request: _api_pb2.GetCaRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.GetCaResponse, _abc.Awaitable[_api_pb2.GetCaResponse]]:
+        """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
+        certificate that is connected directly to that machine.
+        """
 
 def add_NodesServicer_to_server(servicer: NodesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

@@ -4476,6 +4476,7 @@ class ClusterStatus(_message.Message):
     HISTORY_FIELD_NUMBER: _builtins.int
     HEIR_FIELD_NUMBER: _builtins.int
     BEHIND_FIELD_NUMBER: _builtins.int
+    REMOVED_SERVERS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     timing_version: _builtins.int
     level: _builtins.int
@@ -4494,6 +4495,12 @@ class ClusterStatus(_message.Message):
     def ttl_max(self) -> _duration_pb2.Duration:
         """After a TTL change, the larger of the old and the new TTL. A second write resets it at least one old TTL later."""
 
+    @_builtins.property
+    def removed_servers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The servers that were removed from the cluster. The administrator's certificate that such a server received when it
+        joined is rejected, unless a member has that name again.
+        """
+
     def __init__(
         self,
         *,
@@ -4505,10 +4512,11 @@ class ClusterStatus(_message.Message):
         history: _builtins.int = ...,
         heir: _builtins.str = ...,
         behind: _builtins.int = ...,
+        removed_servers: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ttl_max", b"ttl_max"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "cluster_id", b"cluster_id", "heir", b"heir", "history", b"history", "home", b"home", "level", b"level", "timing_version", b"timing_version", "ttl_max", b"ttl_max"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "cluster_id", b"cluster_id", "heir", b"heir", "history", b"history", "home", b"home", "level", b"level", "removed_servers", b"removed_servers", "timing_version", b"timing_version", "ttl_max", b"ttl_max"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

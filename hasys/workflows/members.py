@@ -1,4 +1,4 @@
-"""Add, replace and remove the members of a cluster."""
+"""Add and remove the members of a cluster."""
 
 from __future__ import annotations
 
@@ -9,12 +9,20 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import wrap
+from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
-from hasys.model.errors import Conflict, HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.group_nodes import (
+    check_can_lose_node,
+    edit_group,
+    list_groups,
+    list_groups_of_node,
+    load_group,
+    node_names,
+)
 from hasys.workflows.operations import run_operation
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
@@ -28,8 +36,6 @@ DRAIN_TIMEOUT_SECONDS = 600.0
 RELEASE_TIMEOUT_SECONDS = 60.0
 """Time limit for this node to release everything of the groups that have moved."""
 _POLL_SECONDS = 0.2
-VOTE_POLL_SECONDS = 0.5
-"""Interval between two status checks of a member that is catching up."""
 
 DirectoryFactory = Callable[[api.ListMembersResponse], Path]
 """Creates the directory with a new member's keys and settings, given the current members, and returns its path."""
@@ -41,15 +47,17 @@ async def add_member(
     spec: pb.NodeSpec,
     create_directory: DirectoryFactory | None = None,
     on_warning: ProgressCallback = ignore_progress,
+    *,
+    recreate_directory: bool = False,
 ) -> tuple[api.ChangeMemberResponse, bool]:
     """Add a member, and return the response and whether the member is new.
 
-    No directory is created for an existing member. The directory is removed again if the member was certainly not
-    added.
+    An existing member gets a directory only with ``recreate_directory``. The directory is removed again if the change
+    was certainly not made.
     """
     membership = await client.members()
     is_new = all(view.name != name for view in membership.members)
-    directory = create_directory(membership) if is_new and create_directory else None
+    directory = create_directory(membership) if (is_new or recreate_directory) and create_directory else None
     try:
         return await client.add_member(name, spec), is_new
     except (Refused, Unavailable):  # The member was certainly not added.
@@ -80,84 +88,6 @@ def _unknown_outcome_advice(name: str, directory: Path) -> str:
     )
 
 
-async def replace_member(
-    client: Client,
-    old: str,
-    name: str,
-    spec: pb.NodeSpec,
-    timeout: float,
-    *,
-    create_directory: DirectoryFactory | None = None,
-    on_registered: Callable[[bool], None] = lambda _: None,
-    on_progress: ProgressCallback = ignore_progress,
-    on_warning: ProgressCallback = ignore_progress,
-) -> api.ChangeMemberResponse:
-    """Add the member ``name``, wait until it votes, and remove ``old``. An interrupted call can be repeated.
-
-    ``on_registered`` is called when the new member can be started. Its argument is False if an earlier call had added
-    the member.
-    """
-    added = not any(view.name == name for view in (await client.members()).members)
-    if added:
-        _check_not_in_group_specs(old, name, await _list_groups(client))
-        await add_member(client, name, spec, create_directory, on_warning)
-    on_registered(added)
-    try:
-        if spec.role != pb.NodeSpec.Observer and not spec.copies:
-            on_progress(msg("member_workflow.waiting_for_vote", "waiting for {node} to start voting ...", node=name))
-            await _wait_until_voting(client, name, timeout)
-        response = await client.remove_member(old)
-    except Unavailable as error:
-        if not added:
-            raise
-        hint = msg("member_workflow.repeat_to_continue", "run the same command again to continue")
-        raise TimedOut(
-            msg(
-                "member_workflow.partly_replaced",
-                "{node} was added, but {old} was not removed: {error}; {advice}",
-                node=name,
-                old=old,
-                error=error,
-                advice=hint,
-            )
-        ) from None
-    on_progress(msg("member_workflow.replaced", "replaced {old} with {node}", old=old, node=name))
-    return response
-
-
-def _check_not_in_group_specs(old: str, new: str, groups: Iterable[pb.Group]) -> None:
-    """Raise :class:`Refused` if a group lists ``old``, because the cluster would refuse to remove that member."""
-    if names := [g.metadata.name for g in groups if any(node.name == old for node in g.spec.nodes)]:
-        raise Refused(
-            msg(
-                "member_workflow.old_in_group_spec",
-                "remove {old} from spec.nodes of these groups first: {groups}; if a group has no other node, add "
-                "{node} with 'hasys member add' and list it there instead",
-                old=old,
-                groups=", ".join(names),
-                node=new,
-            )
-        )
-
-
-async def _wait_until_voting(client: Client, name: str, timeout: float) -> None:
-    deadline = asyncio.get_running_loop().time() + timeout
-    while True:
-        states = {view.name: view.state for view in (await client.members()).members}
-        if states.get(name) in ("Follower", "Leader"):
-            return
-        if asyncio.get_running_loop().time() >= deadline:
-            raise TimedOut(
-                msg(
-                    "member_workflow.not_voting",
-                    "{node} is not voting yet ({state}); nothing was removed",
-                    node=name,
-                    state=states.get(name, msg("member_workflow.not_a_member", "not a member")),
-                )
-            )
-        await asyncio.sleep(VOTE_POLL_SECONDS)
-
-
 async def evacuate_and_remove(client: Client, name: str, on_progress: ProgressCallback = ignore_progress) -> bool:
     """Move all groups off a member and end its membership. Return False if it is not a member.
 
@@ -166,10 +96,11 @@ async def evacuate_and_remove(client: Client, name: str, on_progress: ProgressCa
     members = (await client.members()).members
     if all(view.name != name for view in members):
         return False  # An earlier attempt already removed the member.
-    groups = await _list_groups(client)
+    groups = await list_groups(client)
     check_can_leave(name, members, groups, (await client.status()).cluster.policy)
     try:
-        await _evacuate(client, name, on_progress)
+        await drain_node(client, name, DRAIN_REASON)
+        await remove_from_groups(client, name, on_progress)
         await client.remove_member(name)
     except HasysError:
         with suppress(HasysError):
@@ -212,7 +143,12 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
                 names=down,
             )
         )
-    stranded = [g.metadata.name for g in groups if {node.name for node in g.spec.nodes} == {name}]
+    check_no_group_stranded(name, groups)
+
+
+def check_no_group_stranded(name: str, groups: Iterable[pb.Group]) -> None:
+    """Raise :class:`Refused` if a group has no node other than ``name``."""
+    stranded = [g.metadata.name for g in groups if not g.metadata.owner and set(node_names(g)) == {name}]
     if stranded:
         raise Refused(
             msg(
@@ -224,9 +160,9 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
         )
 
 
-async def _evacuate(client: Client, name: str, on_progress: ProgressCallback) -> None:
-    """Move all groups off the node, wait until it has released them, and remove it from their node lists."""
-    spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=DRAIN_REASON)
+async def drain_node(client: Client, name: str, reason: str) -> None:
+    """Move all groups off the node. Raises :class:`Refused` if a group cannot move."""
+    spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=reason)
     operation = await run_operation(client, spec, DRAIN_TIMEOUT_SECONDS)
     if operation.status.state == "Failed":
         raise Refused(
@@ -236,42 +172,78 @@ async def _evacuate(client: Client, name: str, on_progress: ProgressCallback) ->
                 message=get_prose(operation.status, "message"),
             )
         )
+
+
+async def remove_from_groups(client: Client, name: str, on_progress: ProgressCallback, successor: str = "") -> None:
+    """Remove every reference to a node from the groups and fence agents, and wait until it has released the groups.
+
+    ``successor`` takes the node's place in each of them.
+    """
+    groups = await list_groups_of_node(client, name)
+    for group in groups:  # Refuse before any group has changed.
+        check_can_lose_node(await load_group(client, group), name)
+    for group in groups:
+        await edit_group(client, group, add=successor, like=name, remove=name)
+        on_progress(
+            msg(
+                "member_workflow.replaced_in_group",
+                "{group}: {node} has taken the place of {old}",
+                group=group,
+                node=successor,
+                old=name,
+            )
+            if successor
+            else msg(
+                "member_workflow.removed_from_groups",
+                "{groups}: removed {node} from spec.nodes",
+                groups=group,
+                node=name,
+            )
+        )
+    await _wait_until_released(client, name)
+    await _remove_from_fencing(client, name, successor, on_progress)  # The release may have needed the fence agent.
+
+
+async def _wait_until_released(client: Client, name: str) -> None:
     deadline = asyncio.get_running_loop().time() + RELEASE_TIMEOUT_SECONDS
-    while held := [g for g in await _list_groups(client) if _may_still_hold_group(g.status.assignment, name)]:
+    while held := [g for g in await list_groups(client) if name in node_names(g) or _may_still_hold_group(g, name)]:
         if asyncio.get_running_loop().time() > deadline:
             raise TimedOut(
                 msg(
-                    "member_workflow.not_released",
-                    "{node} has not released group {group} yet; run the same command again",
+                    "member_workflow.still_held",
+                    "{node} has not released group {group} yet; run the same command again, or first 'hasys "
+                    "fence-confirm {node}' if {node} is certainly powered off",
                     node=name,
                     group=held[0].metadata.name,
                 )
             )
         await asyncio.sleep(_POLL_SECONDS)
-    while listing := [g for g in await _list_groups(client) if any(node.name == name for node in g.spec.nodes)]:
-        changed = []
-        for group in listing:
-            remaining = [node for node in group.spec.nodes if node.name != name]
-            del group.spec.nodes[:]
-            group.spec.nodes.extend(remaining)
-            group.ClearField("status")
-            changed.append(wrap(group))
-        with suppress(Conflict):  # Changed concurrently; read the groups again.
-            await client.apply(changed)
+
+
+async def _remove_from_fencing(client: Client, name: str, successor: str, on_progress: ProgressCallback) -> None:
+    """Delete the node's Fencing object, and let ``successor`` run the fence agents that the node could run.
+
+    The successor does not inherit the object, whose options address the power supply of the old machine.
+    """
+    for obj in (await client.list("Fencing")).objects:
+        target, runners = obj.fencing.metadata.name, obj.fencing.spec.nodes
+        if target == name:
+            await client.delete(ref_of(obj))
             on_progress(
                 msg(
-                    "member_workflow.removed_from_groups",
-                    "{groups}: removed {node} from spec.nodes",
-                    groups=", ".join(g.metadata.name for g in listing),
+                    "member_workflow.fencing_deleted",
+                    "deleted Fencing/{node}; a new server needs a Fencing object of its own ('hasys docs fencing')",
                     node=name,
                 )
             )
+        elif name in runners:
+            renamed = [successor if runner == name else runner for runner in runners]
+            runners[:] = list(dict.fromkeys(runner for runner in renamed if runner not in ("", target)))
+            obj.fencing.ClearField("status")
+            await client.apply([obj])
 
 
-async def _list_groups(client: Client) -> list[pb.Group]:
-    return [o.group for o in (await client.list("Group")).objects]
-
-
-def _may_still_hold_group(assignment: pb.Assignment, name: str) -> bool:
+def _may_still_hold_group(group: pb.Group, name: str) -> bool:
     """Return whether the node is assigned the group or has not yet been proven to have released it."""
+    assignment = group.status.assignment
     return name in (assignment.node, assignment.previous_node, *(holder.node for holder in assignment.earlier))

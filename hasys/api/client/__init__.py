@@ -303,6 +303,14 @@ class Client(ServerPool):
         request = api_pb2.TryMonitorRequest(node=node, group=group, name=name, spec=spec)
         return await self.call("/hasys.v1.Nodes/TryMonitor", request, api_pb2.TryMonitorResponse, timeout)
 
+    async def get_ca(self, node: str, *, include_key: bool = False, timeout: float = TIMEOUT) -> api_pb2.GetCaResponse:
+        """Return whether a node's machine has the CA key.
+
+        ``include_key`` needs an administrator's certificate, and a context whose only server is that node.
+        """
+        request = api_pb2.GetCaRequest(node=node, include_key=include_key)
+        return await self.call("/hasys.v1.Nodes/GetCa", request, api_pb2.GetCaResponse, timeout)
+
     # ------------------------------------------------------------ Maintenance
     async def members(self, *, timeout: float = TIMEOUT) -> api_pb2.ListMembersResponse:
         """List the members of the cluster."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import ssl
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from hashlib import sha256
@@ -138,11 +138,19 @@ class Caller:
         return metadata
 
 
+def server_admin_name(server: str) -> str:
+    """Return the name in the administrator's certificate that a server receives when it joins."""
+    return f"admin-{server}"[:63]
+
+
 class Authenticator:
     """The component that identifies the callers of one cluster by their certificates."""
 
-    def __init__(self, cluster_id: str, members: Mapping[str, bool]) -> None:
+    def __init__(
+        self, cluster_id: str, members: Mapping[str, bool], get_removed_servers: Callable[[], Iterable[str]] = tuple
+    ) -> None:
         """``members`` maps the name of each member to whether it runs a store."""
+        self._get_removed_servers = get_removed_servers
         self._organization = f"hasys:{cluster_id}"
         self._members = dict(members)
 
@@ -197,6 +205,17 @@ class Authenticator:
                     "authentication.not_a_member", "node {name!r} {en_phrase}", name=name, en_phrase=compat.NOT_A_MEMBER
                 )
             )
+        for server in self._get_removed_servers() if role == ADMIN else ():
+            if name == server_admin_name(server) and server not in self._members:
+                raise NotAMember(
+                    msg(
+                        "authentication.removed_server",
+                        "the certificate {name} belongs to {node}, which was removed from the cluster: run the command "
+                        "on a member",
+                        name=name,
+                        node=server,
+                    )
+                )
         return _make_caller(role, name, _fingerprint(pem) if role == MANAGER and pem else "")
 
     def _caller_from_forwarded_request(self, store: Caller, forwarded: str, certificate: str) -> Caller:

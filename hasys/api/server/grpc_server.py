@@ -97,7 +97,11 @@ class ApiServer:
         self._engine = engine
         self._hub = hub
         self._members = {m.name for m in config.members}
-        self._auth = Authenticator(config.cluster_id, {m.name: m.has_store for m in config.members})
+        self._auth = Authenticator(
+            config.cluster_id,
+            {m.name: m.has_store for m in config.members},
+            lambda: cluster.status.removed_servers if (cluster := machine.cluster()) is not None else (),
+        )
         self._forwarder = Forwarder(config, engine)
         writer = CommandWriter(engine, config.name)
         streams = StreamLimiter()

@@ -15,9 +15,9 @@ from typing import Any
 import grpc
 from google.protobuf.message import DecodeError
 
-from hasys.api.client.caller_certificate_identity import Caller
+from hasys.api.client.caller_certificate_identity import ADMIN, Caller
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
-from hasys.api.schema.errors import Invalid, from_status, to_status
+from hasys.api.schema.errors import Denied, Invalid, from_status, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.call_context import CallContext, RpcMethod
@@ -27,6 +27,7 @@ from hasys.config import Member, NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
 from hasys.store.state_machine import ClusterStateMachine
+from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -150,6 +151,25 @@ class NodesService:
         watched_group = self._machine.group(monitor.monitor.spec.group.name)
         groups = [pb.Object(group=entry) for entry in (group, watched_group) if entry is not None]
         return [monitor, *groups, *self._machine.members_of(request.group).values()]
+
+    async def get_ca(self, request: api.GetCaRequest, call: CallContext) -> api.GetCaResponse:
+        """Report whether this machine has the CA key, and return the key if the caller requests it.
+
+        A user's role can be withdrawn, but a copy of the key cannot, so only an administrator's certificate receives
+        it. A forwarded request does not, because the forwarding member could be a witness.
+        """
+        caller = call.caller
+        caller.require_admin(msg("permission.read_ca", "query the CA key"))
+        if request.include_key and (caller.role != ADMIN or caller.user is not None or caller.forwarded):
+            raise Denied(
+                msg(
+                    "api.ca_key_denied",
+                    "the CA key is sent only to an administrator's certificate that is connected directly to {node}",
+                    node=self._config.name,
+                )
+            )
+        key = await asyncio.to_thread(read_or_empty, self._config.path.parent.parent / "ca" / "ca.key")
+        return api.GetCaResponse(present=bool(key), key=key if request.include_key else b"")
 
     async def logs(self, request: api.LogsRequest, call: CallContext) -> AsyncIterator[api.LogsResponse]:
         """Stream the log in whole lines, starting with the most recent ones, as fast as the client reads them."""

@@ -141,6 +141,7 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
         msg("permission.try_unstored_monitor", "test monitors that are not stored"),
     ),
     ("Nodes/Logs", ""): _admin_rule(msg("permission.read_logs", "read node logs")),
+    ("Nodes/GetCa", ""): _admin_rule(msg("permission.read_ca", "query the CA key")),
     ("Maintenance/ListMembers", ""): _READ,
     ("Maintenance/AddMember", ""): _admin_rule(msg("permission.change_members", "change the membership")),
     ("Maintenance/RemoveMember", ""): _admin_rule(msg("permission.change_members", "change the membership")),

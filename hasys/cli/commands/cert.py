@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime
 import stat
 from collections.abc import Sequence
@@ -17,12 +18,13 @@ from hasys.api.schema import string_formats
 from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
 from hasys.cli.output_translation import echo
-from hasys.config import DNS_LABEL
+from hasys.config import DNS_LABEL, NodeConfig
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.node.certificate_renewal import renew_and_report
+from hasys.node.certificate_renewal import find_local_ca, renew_and_report
 from hasys.node.cluster_config_directory_writer import write_client_dir
+from hasys.node.config_discovery import load_local_config
 from hasys.node.pki import (
     CertificateAuthority,
     IssuedCertificate,
@@ -154,6 +156,39 @@ def _reissue(authority: CertificateAuthority, old: x509.Certificate, file: Path)
     )
 
 
+@cert.command("fetch-ca", short_help="Copy the CA key from another server to this one.")
+@click.option("--config", "path", type=click.Path(path_type=Path), metavar="FILE",
+              help="The member's node.yaml. Default: this machine's, in /etc/hasys.")  # fmt: skip
+def fetch_ca(path: Path | None) -> None:
+    """Copy the key of the cluster's certificate authority (CA) from another server to this one.
+
+    This server can then add and replace members, also after the other server has failed, and it renews its own
+    certificates. 'hasys join' copies the key automatically, so you need this command only if 'hasys doctor' reports
+    that a single server has the key.
+    """
+    config = load_local_config(path)
+    if (directory := find_local_ca(config)) is not None:
+        echo(msg("cli_cert.ca_present", "{node} already has the CA key in {path}", node=config.name, path=directory))
+    else:
+        copy_ca_key(config)
+
+
+def copy_ca_key(config: NodeConfig) -> None:
+    """Copy the CA key to this member's machine and report its source. Raises ``HasysError``."""
+    from hasys.node import ca_distribution
+
+    directory = config.path.parent.parent / "ca"
+    if not (source := asyncio.run(ca_distribution.fetch_ca(config))):
+        raise Refused(
+            msg(
+                "cli_cert.no_ca_holder",
+                "no server has the CA key; copy the directory 'ca' from your backup to {path}",
+                path=directory,
+            )
+        )
+    echo(msg("cli_cert.ca_copied", "copied the CA key from {node} to {path}", node=source, path=directory))
+
+
 @cert.command(hidden=True)
 @click.option("--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE")
 def keep(path: Path) -> None:
@@ -161,8 +196,6 @@ def keep(path: Path) -> None:
 
     The member runs this command itself when a renewal or a warning is due.
     """
-    import asyncio
-
     from hasys.api.client.member_certificate_reporter import report_certificate
 
     config = load(path)

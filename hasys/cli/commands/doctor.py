@@ -21,6 +21,7 @@ from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.async_replica_free_space import check_batch_space
+from hasys.node.doctor.ca_key import check_ca_key
 from hasys.node.doctor.connectivity import check_connectivity
 from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.firewall import check_firewall
@@ -147,6 +148,8 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
     """Yield the findings of the checks that need the node's configuration."""
     yield host_checks.check_certificate("node certificate", config.certificate)
     yield host_checks.check_certificate("authority", config.ca)
+    if (ca_finding := check_ca_key(config)) is not None:
+        yield ca_finding
     if config.etcd is not None:
         from hasys.node.doctor.etcd import check_etcd_latency, check_etcd_versions
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from pathlib import Path
 
@@ -11,11 +12,10 @@ from hasys.api.join.token import parse_token
 from hasys.cli.output_translation import echo, warn
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
+from hasys.model.errors import HasysError, Refused
 from hasys.node import systemd
-from hasys.node.join import (
-    JoinAttempt,
-)
+from hasys.node.certificate_renewal import find_local_ca
+from hasys.node.join import JoinAttempt
 from hasys.node.post_join_cluster_summary import wait_for_cluster
 from hasys.node.systemd_unit_installer import install_service
 
@@ -24,12 +24,16 @@ from hasys.node.systemd_unit_installer import install_service
 @click.argument("token", required=False)
 @click.option("--home", type=click.Path(path_type=Path), metavar="DIR",
               help="Directory for keys and data. Default: /etc/hasys/CLUSTER.")  # fmt: skip
-def join(token: str | None, home: Path | None) -> None:
+@click.option("--no-ca", is_flag=True, help="Do not copy the key of the cluster's CA to this server.")
+def join(token: str | None, home: Path | None, no_ca: bool) -> None:
     """Join this machine to a cluster.
 
     'hasys init', 'hasys invite' and 'hasys member add' print the command to run here. It fetches the keys and settings
     of the member that TOKEN was issued for, installs the service and starts it. If it is interrupted, run it again to
     resume. If you omit TOKEN, the command prompts for it, which keeps it out of the process list.
+
+    A voting server, or an observer at a remote site, also receives the key of the certificate authority (CA), so that
+    it can replace any other member.
     """
     parsed_token = parse_token(token or click.prompt("Token"))
     if home is None and os.geteuid() != 0:
@@ -40,7 +44,29 @@ def join(token: str | None, home: Path | None) -> None:
             )
         )
     config = JoinAttempt(parsed_token, home, warn).run()
+    if not no_ca and config.me.is_administration_server and find_local_ca(config) is None:
+        _copy_ca_key(config, parsed_token.address)
     _start_member(config)
+
+
+def _copy_ca_key(config: NodeConfig, inviter: str) -> None:
+    """Copy the CA key from the member with the address ``inviter``. A failure does not prevent the join."""
+    from hasys.node.ca_distribution import fetch_ca
+
+    try:
+        source = asyncio.run(fetch_ca(config, [member for member in config.members if inviter in member.addresses]))
+    except (HasysError, OSError) as error:
+        warn(
+            msg(
+                "cli_join.ca_not_copied",
+                "warning: the CA key was not copied: {error}; run 'hasys cert fetch-ca' here later",
+                error=error,
+            )
+        )
+        return
+    if source:
+        directory = config.path.parent.parent / "ca"
+        echo(msg("cli_cert.ca_copied", "copied the CA key from {node} to {path}", node=source, path=directory))
 
 
 def _start_member(config: NodeConfig) -> None:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from hasys.api.schema.json_output import pick_fields
 from hasys.api.schema.prose_fields import get_prose
@@ -17,23 +19,29 @@ from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import print_tokens
-from hasys.cli.name_completion import NODE
+from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
-from hasys.cli.output_translation import echo, warn
+from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import Member, endpoint
 from hasys.config.member_conversion import member_from_proto
+from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
+from hasys.node import invitations
 from hasys.node import paths as node_paths
 from hasys.node.init_validation import check_dns_label, parse_member
+from hasys.node.join_server import remove_member_dir
 from hasys.node.join_server_launcher import invite_members, load_local_member
 from hasys.node.member_machine_verification import load_local_members
 from hasys.node.new_member import NewMember, create_member_dir
-from hasys.node.post_join_cluster_summary import probe_raft_port
+from hasys.node.post_join_cluster_summary import describe_groups_without_node, probe_raft_port
+from hasys.util.files import lock_directory
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.members import add_member, replace_member
+from hasys.workflows.group_nodes import list_groups, list_groups_of_node, node_names
+from hasys.workflows.member_replacement import include_node, replace_member
+from hasys.workflows.members import add_member, check_no_group_stranded, remove_from_groups
 
 _ROLES = ("Voter", "Witness", "Observer")
 _CA_OPTION = click.option(
@@ -126,14 +134,16 @@ def here(output: str) -> None:
 def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Path | None, secret: Path | None) -> None:
     """Add a member to the cluster.
 
-    Registers the member and prints the command to run on its machine. Run this command on the machine on which 'hasys
-    init' ran, because it needs the CA key. A voter or witness first copies the log and votes once it has caught up. If
-    the member already exists, its addresses are changed.
+    Registers the member and prints the command to run on its machine. Run this command on a server that has the CA key.
+    A voter or witness first copies the log and votes once it has caught up. If the member already exists, its addresses
+    are changed.
+
+    Existing groups do not use the new member until you run 'hasys member include'.
     """
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
-    response, created = asyncio.run(_add_member(new))
+    response, has_directory, groups = asyncio.run(_add_member(new))
     _print_membership(response)
-    if not created:
+    if not has_directory:
         return
     _print_join_instructions(new)
     if new.member.is_voter:
@@ -143,18 +153,45 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
                 "the member votes once it has caught up; until then, 'hasys member list' shows it as Joining",
             )
         )
+    if groups and new.member.runs_groups:
+        echo(describe_groups_without_node(name, groups))
+
+
+@member.command()
+@click.argument("name", type=NODE, metavar="NODE")
+@click.argument("groups", nargs=-1, required=True, type=GROUP, metavar="GROUP...")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@timeout_option("10m", "for the replicas on NODE. They keep synchronizing after a timeout")
+@context_option
+def include(name: str, groups: Sequence[str], yes: bool, timeout: float) -> None:
+    """Let existing groups run on NODE too.
+
+    Install the groups' software on NODE first. The command stops and disables their services there, adds NODE to each
+    group with the lowest priority, and waits until NODE has a replica of their data. Files that NODE already has in a
+    replicated directory go to the quarantine.
+    """
+    if not yes and _is_interactive():
+        question = msg(
+            "cli_member.confirm_include",
+            "The services of {groups} will be stopped on {node}, and replicas will replace their data there. Continue",
+            groups=", ".join(groups),
+            node=name,
+        )
+        click.confirm(translate(question, err=True), default=True, abort=True, err=True)
+    cluster_connection.run_with_client(lambda client: include_node(client, name, groups, timeout, echo, warn))
 
 
 @member.command()
 @click.argument("name", type=NODE)
+@click.option("--update-groups", is_flag=True, help="First remove the member from the groups that list it.")
 @context_option
-def remove(name: str) -> None:
+def remove(name: str, update_groups: bool) -> None:
     """Remove a member permanently.
 
     The command is refused if the cluster would lose its majority of live members, or while any group can run on the
-    member.
+    member. With --update-groups, it is refused only if the member runs a group, or is the only one that can.
     """
-    _print_membership(asyncio.run(_remove_member(name)))
+    _print_membership(asyncio.run(_remove_member(name, update_groups)))
     echo(
         msg(
             "cli_member.removed",
@@ -173,9 +210,11 @@ def remove(name: str) -> None:
 @_CA_OPTION
 @_OUT_OPTION
 @_SECRET_OPTION
-@timeout_option("10m", "for NEW to become a voter. After a timeout, run the command again to resume")
+@timeout_option("10m", "for NEW to join, and then for its replicas. After a timeout, run the command again to resume")
 @context_option
+@click.pass_context
 def replace(
+    ctx: click.Context,
     old: str,
     name: str,
     role: str,
@@ -186,12 +225,71 @@ def replace(
     secret: Path | None,
     timeout: float,
 ) -> None:
-    """Replace the failed member OLD with NEW.
+    """Replace the member OLD, which may have failed, with the new machine NEW.
 
-    Adds NEW, waits until it votes, and then removes OLD.
+    Install hasys and the software of OLD's groups on NEW, and run this command on any other server. It prints the
+    command to run on NEW. Once NEW has joined, it stops and disables the groups' services there, gives NEW the place of
+    OLD in every group, removes OLD, and waits until NEW has a replica of the data. If it is interrupted, run it again.
+
+    NEW may be the same name as OLD. The command is refused if a failed OLD has the only current replica of some data.
     """
+    _prepare_local_server(needs_ca=ca is None)
+    if all(ctx.get_parameter_source(option) is ParameterSource.DEFAULT for option in ("role", "site")):
+        role, site = _choose_role_and_site(old, name) or (role, site)
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
     _print_membership(asyncio.run(_replace_member(old, new, timeout)))
+
+
+def _is_interactive() -> bool:
+    return sys.stdin.isatty()
+
+
+def _prepare_local_server(*, needs_ca: bool) -> None:
+    """If this machine is a member, refuse a two-node cluster, and copy the CA key here if that is necessary."""
+    cluster_dir = context_path().expanduser().resolve()
+    cluster_dir = cluster_dir.parent if cluster_dir.is_dir() else cluster_dir.parent.parent
+    for config in load_local_members(cluster_dir.glob("*/node.yaml"))[:1]:
+        if config.policy:  # Without its peer, this node could report only that it has no majority.
+            raise Refused(
+                msg(
+                    "cli_member.two_nodes_fixed",
+                    "the members of a two-node cluster without a witness cannot be replaced; create the cluster "
+                    "again as 'hasys docs two-nodes' describes",
+                )
+            )
+        if needs_ca and not (cluster_dir / "ca" / "ca.key").exists():
+            from hasys.cli.commands.cert import copy_ca_key
+
+            copy_ca_key(config)
+
+
+def _choose_role_and_site(old: str, name: str) -> tuple[str, str] | None:
+    """Return the role and site for the replacement of ``old``, or None if the defaults of the options apply.
+
+    The replacement of a member that no group lists is a Voter unless the user chooses otherwise, because scripts rely
+    on that default.
+    """
+
+    async def query() -> tuple[dict[str, api.MemberView], list[str]]:
+        async with cluster_connection.connect() as client:
+            views = {view.name: view for view in (await client.members()).members}
+            return views, await list_groups_of_node(client, old)
+
+    views, groups = asyncio.run(query())
+    if name in views:  # The name is reused, or an interrupted replacement is resumed.
+        return views[name].role, views[name].site
+    if (view := views.get(old)) is None or (view.role, view.site) == ("Voter", ""):
+        return None
+    question = msg(
+        "cli_member.ask_same_role",
+        "{old} has the role {role}. Give {node} the same role",
+        old=old,
+        role=format_role_and_site(view),
+        node=name,
+    )
+    if groups or (_is_interactive() and click.confirm(translate(question, err=True), default=True, err=True)):
+        return view.role, view.site
+    return None
 
 
 def _member_from_options(name: str, role: str, site: str, address: str) -> Member:
@@ -209,7 +307,7 @@ def _prepare_new_member(new: Member, ca: Path | None, out: Path | None, secret: 
             raise Refused(
                 msg(
                     "cli_member.no_ca",
-                    "no CA found in {path}; run this command on the machine where 'hasys init' ran, or specify --ca",
+                    "no CA found in {path}; copy it from another server with 'hasys cert fetch-ca', or specify --ca",
                     path=ca,
                 )
             )
@@ -222,10 +320,25 @@ async def _list_members() -> api.ListMembersResponse:
         return await client.members()
 
 
-async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool]:
-    spec = pb.NodeSpec(**_member_fields(new.member))
+async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool, list[str]]:
+    """Return the response, whether a directory was created, and the groups that do not list the member."""
+    name, spec = new.member.name, pb.NodeSpec(**_member_fields(new.member))
+    # The certificate and settings in a directory that has not been fetched would have the wrong address.
+    is_corrected = _is_awaited(new) and load(new.out / name).me != new.member
     async with cluster_connection.connect() as client:
-        return await add_member(client, new.member.name, spec, partial(_create_member_dir, new), warn)
+        groups = [
+            g.metadata.name for g in await list_groups(client) if not g.metadata.owner and name not in node_names(g)
+        ]
+        response, is_new = await add_member(
+            client, name, spec, partial(_create_member_dir, new), warn, recreate_directory=is_corrected
+        )
+    return response, is_new or is_corrected, groups
+
+
+def _is_awaited(new: NewMember) -> bool:
+    """Return whether this machine has issued a token for the member, and the member has not fetched its directory."""
+    name = new.member.name
+    return new.uses_token and (new.out / name / "node.yaml").exists() and invitations.read(new.out).is_awaited(name)
 
 
 async def recreate_member_dir(name: str) -> None:
@@ -270,18 +383,16 @@ def _member_fields(m: Member) -> dict[str, Any]:
     }  # fmt: skip
 
 
-async def _remove_member(name: str) -> api.ChangeMemberResponse:
+async def _remove_member(name: str, update_groups: bool) -> api.ChangeMemberResponse:
     async with cluster_connection.connect() as client:
+        if update_groups:
+            check_no_group_stranded(name, await list_groups(client))
+            await remove_from_groups(client, name, echo)
         return await client.remove_member(name)
 
 
 async def _replace_member(old: str, new: NewMember, timeout: float) -> api.ChangeMemberResponse:
     name, spec = new.member.name, pb.NodeSpec(**_member_fields(new.member))
-
-    def on_registered(added: bool) -> None:
-        if added or (new.uses_token and (new.out / name).exists()):  # The directory has not been fetched yet.
-            _print_join_instructions(new)
-
     async with cluster_connection.connect() as client:
         return await replace_member(
             client,
@@ -290,7 +401,8 @@ async def _replace_member(old: str, new: NewMember, timeout: float) -> api.Chang
             spec,
             timeout,
             create_directory=partial(_create_member_dir, new),
-            on_registered=on_registered,
+            is_awaited=_is_awaited(new),
+            on_registered=partial(_print_join_instructions, new),
             on_progress=echo,
             on_warning=warn,
         )
@@ -299,6 +411,9 @@ async def _replace_member(old: str, new: NewMember, timeout: float) -> api.Chang
 def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> Path:
     from hasys.api.client import load_context
 
+    if _is_awaited(new):
+        with lock_directory(new.out):
+            remove_member_dir(new.out, new.member.name)
     return create_member_dir(new, membership, current_cluster_dir(), load_context(context_path()).cluster)
 
 
@@ -307,7 +422,7 @@ def _print_join_instructions(new: NewMember) -> None:
     """Print how a new member's configuration directory gets to its machine. Issue a join token if it uses one."""
     name = new.member.name
     if new.uses_token:
-        print_tokens(invite_members(new.out, [name]))
+        print_tokens(invite_members(new.out, [name], ca_dir=new.ca_dir))
     else:
         from hasys.api.client import load_context
 

@@ -11,10 +11,11 @@ import pytest
 from tests.e2e.install.bare_machine import CommandResult
 from tests.e2e.manual.administration import (
     WEB,
+    create_orders,
     create_page,
+    refusal,
     reinstall,
     run,
-    set_editor,
     wait_state,
     wait_voting,
 )
@@ -43,12 +44,14 @@ def servers(images: Images) -> Iterator[Servers]:
         yield RecordingServers(lab, images)
 
 
-def add_node_in_editor(servers: Servers, name: str) -> None:
-    set_editor(servers, f"""cat "$1"; sed -i 's/^\\( *\\)- name: n1$/\\1- name: {name}\\n&/' "$1" """)
-
-
-def remove_node_in_editor(servers: Servers, name: str) -> None:
-    set_editor(servers, f"""sed -zi 's/ *- name: {name}\\n\\( *priority: [0-9]*\\n\\)\\?//' "$1" """)
+def replace_in_two_terminals(servers: Servers, page: Reader, new: str) -> str:
+    """Take the page's next replacement on n2 and the join that it waits for, and return the replacement's output."""
+    servers["n2"].run(f"rm -f {SCREEN}")
+    with ThreadPoolExecutor() as second_terminal:
+        replacement = second_terminal.submit(page.run_through, "hasys member replace")
+        page.outputs.append(servers.wait_success("n2", f"grep 'hasys join' {SCREEN}"))
+        page.run_through(f"{new}# hasys join")
+        return replacement.result()
 
 
 @pytest.mark.page("guides/members.md")
@@ -60,10 +63,9 @@ def test_members(servers: Servers, page: Reader) -> None:
     create_page(servers, "n4")
 
     assert "warning" in page.run_through("hasys member add")
-    page.run_through("hasys join")
+    assert "hasys member include n3" in page.run_through("hasys join")
     wait_voting(servers, "n1", "n2", "n3", "w")
-    add_node_in_editor(servers, "n3")
-    page.run_through("hasys edit")
+    page.run_through("hasys member include")
     run(servers, "n1", "hasys switchover web --to n3")
     servers.wait_page(WEB, "Hello from n3")
 
@@ -73,42 +75,66 @@ def test_members(servers: Servers, page: Reader) -> None:
     servers["n3"].run("test ! -e /etc/hasys/shop")
 
     page.run_through("hasys join")
-    wait_state(servers, "n3", "Ready")
-    run(servers, "n1", "hasys edit group web")
+    servers["n3"].run("test ! -e /etc/hasys/shop/ca")
+    run(servers, "n1", "hasys member include n3 web")
     run(servers, "n1", "hasys switchover web --to n3")
     servers.wait_page(WEB, "Hello from n3")
     run(servers, "n3", "hasys leave --yes", status=1)
-    remove_node_in_editor(servers, "n3")
-    page.run_through("hasys uninstall", answers="y")
-    page.run_through("rm -r")
+    page.run_through("n3# hasys leave", answers="y")
+    servers["n3"].run("test ! -e /etc/hasys/shop")
     servers.wait_page(WEB, "Hello from n1")
-    wait_voting(servers, "n1", "n2", "w")
 
-    run(servers, "n1", "hasys invite n2", status=1)
-    reinstall(servers, "n2")
-    wait_state(servers, "n2", "Lost")
-    page.run_through("n2# hasys join")
-    wait_voting(servers, "n1", "n2", "w")
-    servers.wait_redundant("web")
+    servers["n1"].power_off()
+    servers.wait_page(WEB, "Hello from n2")
+    assert "replaced n1 with n4" in replace_in_two_terminals(servers, page, "n4")
+    assert servers.status("n2")["groups"][0]["redundant"]
+    for name in ("n2", "n4", "w"):
+        servers.wait_success(name, "cd /etc/hasys/shop/client; grep -F .15: client.yaml && ! grep -F .11: client.yaml")
+    servers["n1"].power_on()
+    servers.wait_success("n1", "journalctl -b | grep 'no longer a member'")
+    servers.wait_page(WEB, "Hello from n2")
+    page.run_through("n1# hasys leave", answers="y")
+    page.run_through("rm -r")
 
-    servers["n2"].power_off()
-    wait_state(servers, "n2", "Lost")
-    remove_node_in_editor(servers, "n2")
-    page.run_through("hasys edit")
-    with ThreadPoolExecutor() as second_terminal:
-        replacement = second_terminal.submit(page.run_through, "hasys member replace")
-        page.outputs.append(servers.wait_success("n1", f"grep 'hasys join' {SCREEN}"))
-        page.run_through("n4# hasys join")
-        assert "replaced n2 with n4" in replacement.result()
-    add_node_in_editor(servers, "n4")
-    page.run_through("hasys edit")
-    wait_voting(servers, "n1", "n4", "w")
-    servers.wait_redundant("web")
-    run(servers, "n1", "hasys switchover web --to n4")
+    run(servers, "n2", "hasys invite n4", status=1)
+    reinstall(servers, "n4")
+    wait_state(servers, "n4", "Lost", "n2")
+    assert "replaced n4 with n4" in replace_in_two_terminals(servers, page, "n4")
+    servers.wait_redundant("web", "n2")
+    run(servers, "n2", "hasys switchover web --to n4")
     servers.wait_page(WEB, "Hello from n4")
 
     change_address(servers, page)
     move_member(servers)
+
+
+def test_working_server_with_databases_is_replaced_by_one_that_lacks_software_at_first(servers: Servers) -> None:
+    software = ["postgresql", "mariadb-server"]
+    servers.create_cluster(software)
+    create_orders(servers)
+    listen = "echo -e '[mysqld]\\nbind-address = 0.0.0.0' >/etc/mysql/mariadb.conf.d/90-clients.cnf"
+    run(servers, "n1", f"{listen} && systemctl restart mariadb")
+    run(servers, "n1", "mariadb -e 'create database crm; create table crm.names select 42 as id'")
+    run(servers, "n1", "hasys module install mariadb --group crm --set address=192.0.2.125/24 --yes")
+    servers.wait_redundant("crm")
+    servers.boot("n4", software=software)
+    servers["n4"].run("mv /etc/postgresql /etc/postgresql.off")
+
+    command = "hasys member replace n1 n4 --address 192.0.2.15"
+    token = run(servers, "n2", f"{command} --timeout 1s", status=4).partition("on n4:")[2].splitlines()[0]
+    run(servers, "n4", token)
+    assert "install postgresql-15" in refusal(servers, "n2", command)
+    assert "n4" not in servers["n2"].run("hasys get groups -o yaml").output
+    servers["n4"].run("systemctl is-active mariadb && mv /etc/postgresql.off /etc/postgresql")
+    assert "replaced n1 with n4" in run(servers, "n2", command)
+
+    servers["n1"].power_off()
+    for group in ("db", "crm"):
+        servers.wait_redundant(group, "n2")
+    servers["n2"].power_off()
+    assert servers.wait_success("n4", "mariadb -Ne 'select id from crm.names'").split() == ["42"]
+    query = "cd /; runuser -u postgres -- psql -Atc 'select item from orders where not pg_is_in_recovery()' | grep ."
+    assert servers.wait_success("n4", query).split() == ["keyboard"]
 
 
 def move_member(servers: Servers) -> None:
@@ -118,22 +144,21 @@ def move_member(servers: Servers) -> None:
     servers["n4"].power_off()
     servers["n3"].run("ip addr add 192.0.2.25/24 dev eth0")
     run(servers, "n3", "hasys install --config /etc/hasys/shop/n4/node.yaml --start")
-    servers.wait_redundant("web")
-    run(servers, "n1", "hasys switchover web --to n4")
+    servers.wait_redundant("web", "n2")
+    run(servers, "n2", "hasys switchover web --to n4")
     servers.wait_page(WEB, "Hello from n3")
 
 
 def change_address(servers: Servers, page: Reader) -> None:
     """Change the address of n4, which runs the group, and check that it votes and serves again."""
     page.run_through("hasys uninstall", answers="y")
-    servers.wait_page(WEB, "Hello from n1")
+    servers.wait_page(WEB, "Hello from n2")
     page.run_through("rm -r")
     run(servers, "n4", "sed -i s/192.0.2.15/192.0.2.25/ /etc/network/interfaces")
     run(servers, "n4", "reboot")
     page.run_rest()
-    wait_voting(servers, "n1", "n4", "w")
-    servers.wait_redundant("web")
-    assert "192.0.2.25" in run(servers, "n1", "hasys member list")
-    run(servers, "n1", "sed -i s/192.0.2.12/192.0.2.25/ /etc/hasys/shop/client/client.yaml")
+    servers.wait_redundant("web", "n2")
+    assert "192.0.2.25" in run(servers, "n2", "hasys member list")
+    servers.wait_success("n2", "grep -F 192.0.2.25: /etc/hasys/shop/client/client.yaml")
     run(servers, "n4", "hasys switchover web --to n4")
     servers.wait_page(WEB, "Hello from n4")

@@ -133,6 +133,11 @@ def test_certificates(servers: Servers, page: Reader) -> None:
         command = "sha256sum /etc/hasys/shop/*/node.key /etc/hasys/shop/*/client.key 2>/dev/null | cut -c -64"
         return {key for machine in servers.machines.values() for key in machine.run(command).output.split()}
 
+    servers["n2"].run("rm -r /etc/hasys/shop/ca")  # An earlier version did not copy it.
+    assert "run 'hasys cert fetch-ca' on n2" in servers["n1"].run("hasys doctor -o json", check=False).output
+    page.run_through("hasys cert fetch-ca")
+    assert "on n1, n2" in servers["n1"].run("hasys doctor -o json", check=False).output
+
     old_keys = keys()
     assert "admin-n2" in page.run_through("hasys cert show /root/renew")
     assert re.search(r"\b73[01] +valid", page.run_through("n2# hasys cert show"))

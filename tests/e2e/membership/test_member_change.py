@@ -13,11 +13,13 @@ import anyio
 import pytest
 import yaml
 
+from hasys.config import API_PORT
 from hasys.guard import client as guard_client
-from hasys.lab.cluster import address_manifest, group_manifest, hasys_command
+from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest, hasys_command
 from hasys.lab.shell import until
 from tests.support.lab.instrumented import Cluster, Lab
-from tests.support.messages import has_message
+from tests.support.lab.replicated_directory import PATH, VIP, directory_workload
+from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.lab
 
@@ -36,6 +38,32 @@ def guard_status(cluster: Cluster, node: str) -> dict[str, Any]:
 def member_states(cluster: Cluster) -> dict[str, str]:
     response = json.loads(cluster.hasys("member", "list", "-o", "json"))
     return {member["name"]: member["state"] for member in response["members"]}
+
+
+def test_empty_replacement_of_the_first_server_receives_every_write_and_the_old_server_stays_out() -> None:
+    with directory_workload(firstCopy="n1") as workload:
+        cluster, lab = workload.cluster, workload.cluster.lab
+        lab.power_off("n1")
+        cluster.wait_running("shop", "n2")
+        command = ("member", "replace", "n1", "n4", "--address", "10.77.0.9,10.78.0.9", "--out", str(cluster.folder))
+        with pytest.raises(CommandFailed, match=pattern("member_workflow.not_voting", node="n4")):
+            cluster.hasys(*command, "--timeout", "10ms")
+        n4 = lab.machine("n4", 9, (*hasys_command(), "node", "run", "--config", str(cluster.folder / "n4/node.yaml")))
+        (n4.disk / "srv").mkdir()
+        n4.run("mount", "--bind", str(n4.disk / "srv"), PATH)
+        assert has_message(cluster.hasys(*command, timeout=90), "member_workflow.replaced", old="n1", node="n4")
+        assert workload.replica_states() == {"n2": "Writing", "n4": "InStep"}
+        assert member_states(cluster).keys() == {"n2", "n4", "w"}
+        assert "firstCopy: n2" in cluster.hasys("get", "directories", "-o", "yaml")
+
+        lab.power_on("n1")
+        until(lambda: "no longer a member" in cluster.machine("n1").log.read_text(), 30, "n1 to learn of its removal")
+        lab.power_off("n2")
+        cluster.wait_running("shop", "n4")
+        acknowledged = workload.acknowledged()
+        assert acknowledged <= {int(line) for line in (n4.disk / "srv/journal").read_text().split()}
+        until(lambda: workload.acknowledged() - acknowledged, 20, "n4 to serve the client")
+        assert VIP not in cluster.machine("n1").run("ip", "address")
 
 
 @pytest.mark.deep
@@ -87,7 +115,7 @@ def test_removed_node_logs_removal_once_keeps_running_and_shows_it_in_status(lab
     settings = cluster.client_settings
     n2_context = settings.with_name("n2.yaml")
     context = yaml.safe_load(settings.read_text())
-    context["servers"] = [server for server in context["servers"] if server.startswith(removed.address())]
+    context["servers"] = [f"{removed.address()}:{API_PORT}"]
     n2_context.write_text(yaml.safe_dump(context))
 
     def status() -> str:

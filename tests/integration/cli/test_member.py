@@ -56,13 +56,55 @@ def test_replace_removes_no_member_until_replacement_votes_and_is_resumable(clus
     assert has_message(cluster.run_ok(*args), "member_workflow.replaced", old="n2", node="n4")
 
 
-def test_replace_adds_no_member_while_a_group_lists_the_old_one(cluster: RealCluster) -> None:
+def test_replace_changes_nothing_if_its_arguments_are_wrong(cluster: RealCluster) -> None:
     apply_group(cluster, "web", "n2")
-    result = cluster.run("member", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "100ms")
+    n4 = cluster.member_options("n4")
+    same_address = ("--address", cluster.address("n2"), *n4[2:])
+    for args, code in (
+        (("n22", "n4", *n4), "member_workflow.old_not_a_member"),
+        (("n2", "n1", *n4), "member_workflow.name_taken"),
+        (("n2", "n4", *same_address), "member_workflow.same_address"),
+        (("n2", "n4", *n4, "--role", "Witness"), "member_workflow.cannot_take_groups"),
+        (("n2", "n4", *n4, "--site", "busan"), "member_workflow.cannot_take_groups"),
+    ):
+        assert has_message(cluster.run_refused("member", "replace", *args), code)
     assert cluster.states().keys() == {"n1", "n2", "w"}
-    assert result.exit_code == 1
-    assert has_message(result.stderr, "member_workflow.old_in_group_spec", groups="web", old="n2")
     assert not (cluster.directory / "n4").exists()
+
+
+def test_add_names_groups_that_will_not_use_the_server(cluster: RealCluster) -> None:
+    apply_group(cluster, "web")
+    output = cluster.run_ok(*cluster.add_args("n4"))
+    assert has_message(output, "join.groups_without_node", node="n4", groups="web")
+
+
+def test_remove_updates_groups_and_fence_agents_only_on_request(cluster: RealCluster) -> None:
+    cluster.run_ok(*cluster.add_args("n3", "--role", "Observer"))
+    manifest = """
+apiVersion: hasys/v1
+kind: Group
+metadata: {name: web}
+spec: {nodes: [{name: n1}, {name: n3}]}
+---
+apiVersion: hasys/v1
+kind: Fencing
+metadata: {name: n3}
+spec: {agent: fence_dummy}
+---
+apiVersion: hasys/v1
+kind: Fencing
+metadata: {name: n1}
+spec: {agent: fence_dummy, nodes: [n2, n3]}
+"""
+    cluster.run_ok("apply", "-f", "-", text=manifest)
+    assert has_message(cluster.run_refused("member", "remove", "n3"), "api.member_in_group_spec")
+    cluster.run_ok("member", "remove", "n3", "--update-groups")
+    assert "n3" not in cluster.states()
+    assert "n3" not in cluster.run_ok("get", "groups", "-o", "yaml") + cluster.run_ok("get", "fencing", "-o", "yaml")
+    assert "n2" in cluster.run_ok("get", "fencing", "n1", "-o", "yaml")
+    assert has_message(
+        cluster.run_refused("member", "remove", "n1", "--update-groups"), "member_workflow.only_node_of_group"
+    )
 
 
 def test_voters_are_added_one_at_a_time_and_removed_voter_logs_its_removal(cluster: RealCluster) -> None:

@@ -34,7 +34,8 @@ class FakeMembership:
     async def __aexit__(self, *_: object) -> None: ...
 
     async def members(self) -> api.ListMembersResponse:
-        return api.ListMembersResponse(members=[api.MemberView(name=n, state="Follower") for n in self.names])
+        views = [api.MemberView(name=n, role="Voter", state="Follower", addresses=["127.0.0.9"]) for n in self.names]
+        return api.ListMembersResponse(members=views)
 
     async def list(self, kind: str) -> api.ListResponse:
         return api.ListResponse()

@@ -33,6 +33,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py",
         # 'hasys init' offers a first address.
         "cli/init_prompts.py",
+        # A node that joins a group needs an interface for the address.
+        "workflows/group_nodes.py",
     ),
     # The agent unmounts a block device that is mounted on the wrong node.
     "SharedDisk": ("reconciler/standby_readiness.py", "reconciler/group_teardown.py"),
@@ -50,7 +52,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/what_if.py", "cli/output/site_takeover_forecast.py", "cli/output/lost_node_state_masking.py",
         "node/doctor/",
         "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
-        "store/leader/cluster_status_builder.py",
+        "store/leader/cluster_status_builder.py", "workflows/node_preparation.py",
         "store/leader/placement_input_conversion.py",
     ),
     "ReplicatedDirectory": (
@@ -59,10 +61,10 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "node/doctor/", "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
         "store/leader/directory_replica_status.py", "store/leader/cluster_status_builder.py",
         "store/leader/placement_input_conversion.py",
-        "store/backup_restore.py",
+        "store/backup_restore.py", "workflows/group_nodes.py",
     ),
-    # A drill starts a systemd of its own for units.
-    "SystemdUnit": ("reconciler/drills.py",),
+    # A drill starts a systemd of its own for units, and a new server must not start them at boot.
+    "SystemdUnit": ("reconciler/drills.py", "workflows/node_preparation.py"),
     # An edit on a node is saved to the store.
     "ConfigFile": ("api/server/config_file_edits.py",),
     # A replicated directory must know whether NFS exports it.

@@ -1,0 +1,274 @@
+"""Add a node to an existing group or remove one, together with every other reference to the node in the group.
+
+Besides ``spec.nodes``, a group names nodes in the ``firstCopy`` of its replicated resources, and in the ``nodes`` and
+``interface`` of its virtual IPs. All of them change in one atomic request.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds import Resource, resource_kind, unwrap, unwrap_resource, wrap
+from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
+from hasys.config.member_conversion import member_from_proto
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Conflict, Refused
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+MAX_ATTEMPTS = 20
+"""The number of times that an edit is computed again because an object of the group changed in the meantime."""
+_FIRST_COPY = "first_copy"
+_LIST_ADDRESSES = ("ip", "-oneline", "address", "show", "scope", "global")
+_LIST_TIMEOUT_SECONDS = 20
+
+Interfaces = Mapping[str, Sequence[str]]
+"""The addresses of a machine, with prefix length, by the name of their interface."""
+
+
+@dataclass(frozen=True, slots=True)
+class GroupObjects:
+    """A group and its resources, including their status."""
+
+    group: pb.Group
+    resources: Sequence[Resource]
+
+    @property
+    def name(self) -> str:
+        return self.group.metadata.name
+
+    def to_objects(self) -> list[pb.Object]:
+        """Return copies without their status, which can be applied."""
+        objects = [wrap(self.group), *map(wrap, self.resources)]
+        for obj in objects:
+            unwrap(obj).ClearField("status")
+        return objects
+
+
+def node_names(group: pb.Group) -> list[str]:
+    return [node.name for node in group.spec.nodes]
+
+
+async def list_groups(client: Client) -> list[pb.Group]:
+    """Return all groups, including the instances of farms."""
+    return [obj.group for obj in (await client.list("Group")).objects]
+
+
+async def list_groups_of_node(client: Client, node: str) -> list[str]:
+    """Return the names of the groups that list the node, except farm instances and groups that are being deleted."""
+    return [
+        group.metadata.name
+        for group in await list_groups(client)
+        if node in node_names(group) and not group.metadata.owner and not group.metadata.HasField("deleting")
+    ]
+
+
+async def load_group(client: Client, name: str) -> GroupObjects:
+    """Return a group with its resources. Raises ``NotFound``."""
+    group = (await client.get("Group", name)).group
+    resources = filter(None, map(unwrap_resource, (await client.list(group=name)).objects))
+    return GroupObjects(
+        group, [r for r in resources if r.metadata.group == name and not r.metadata.HasField("deleting")]
+    )
+
+
+async def edit_group(
+    client: Client, name: str, *, add: str = "", like: str = "", priority: int | None = None, remove: str = ""
+) -> None:
+    """Add the node ``add`` to a group with the settings of ``like``, and remove the node ``remove``.
+
+    The request names the version of each object that it was computed from. The replica records are part of the group,
+    so they cannot change between :func:`check_can_lose_node` and the removal. Raises ``HasysError``.
+    """
+    interfaces: Interfaces | None = None
+    for attempts_left in reversed(range(MAX_ATTEMPTS)):
+        objects = await load_group(client, name)
+        before = objects.to_objects()
+        if remove:
+            check_can_lose_node(objects, remove)
+        if add and add not in node_names(objects.group):
+            if interfaces is None and any(_virtual_ips(objects)):
+                interfaces = await query_interfaces(client, add)
+            add_node(objects, add, like, interfaces or {}, priority)
+        if remove:
+            remove_node(objects, remove)
+        changed = [obj for obj in objects.to_objects() if obj not in before]
+        try:
+            if changed:
+                await client.apply(changed)
+        except Conflict:
+            if not attempts_left:
+                raise
+        else:
+            return
+
+
+async def query_interfaces(client: Client, node: str) -> Interfaces:
+    """Return the addresses of a node's machine. Raises ``HasysError``."""
+    if member_from_proto(node, (await client.get("Node", node)).node.spec).has_store:
+        return {facts.name: facts.addresses for facts in (await client.inventory(node)).interfaces}
+    # Only a store serves the inventory, but every agent runs commands.
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=_LIST_ADDRESSES)
+    spec.timeout.FromSeconds(_LIST_TIMEOUT_SECONDS)
+    status = (await run_operation(client, spec, _LIST_TIMEOUT_SECONDS + TIMEOUT_MARGIN_SECONDS)).status
+    if status.state == "Failed" or status.run.exit_code:
+        raise Refused(
+            msg(
+                "group_nodes.interfaces_unknown",
+                "cannot list the addresses of {node}: {message}; check that iproute2 is installed there",
+                node=node,
+                message=get_prose(status, "message"),
+            )
+        )
+    return parse_interfaces(status.run.output)
+
+
+def parse_interfaces(output: str) -> Interfaces:
+    """Return the addresses in the output of ``ip -oneline address``, whose first line may be incomplete."""
+    interfaces: dict[str, list[str]] = {}
+    for name, address in re.findall(r"^\d+: (\S+) +inet6? (\S+)", output, re.MULTILINE):
+        interfaces.setdefault(name, []).append(address)
+    return interfaces
+
+
+def add_node(objects: GroupObjects, node: str, like: str, interfaces: Interfaces, priority: int | None = None) -> None:
+    """Add ``node`` to the objects with the settings of the node ``like``, except that it never becomes ``firstCopy``.
+
+    Raises :class:`Refused` if the node has no interface for a virtual IP.
+    """
+    for vip in _virtual_ips(objects):
+        spec = vip.spec
+        if not applies_to_node(spec, like):
+            continue
+        interface = _choose_interface(vip, node, interface_on(spec, like), interfaces)
+        if spec.interface.name not in ("", interface):
+            spec.interface.per_node.update(dict.fromkeys(spec.nodes or node_names(objects.group), spec.interface.name))
+            spec.interface.ClearField("name")
+        if spec.interface.per_node:
+            spec.interface.per_node[node] = interface
+        if spec.nodes:
+            spec.nodes.append(node)
+    template = objects.group.spec.nodes[node_names(objects.group).index(like)]
+    entry = objects.group.spec.nodes.add()
+    entry.CopyFrom(template)
+    entry.name, entry.priority = node, template.priority if priority is None else priority
+
+
+def remove_node(objects: GroupObjects, node: str) -> None:
+    """Remove ``node`` from the objects. A ``firstCopy`` that names it changes to a node that has the current data.
+
+    Raises :class:`Refused` if a virtual IP is limited to that node, because an empty list would mean all nodes.
+    """
+    for resource in objects.resources:
+        if getattr(resource.spec, _FIRST_COPY, "") == node:
+            holders = [holder for holder in _current_replicas(objects.group, resource) or () if holder != node]
+            setattr(resource.spec, _FIRST_COPY, holders[0] if holders else "")
+    for vip in _virtual_ips(objects):
+        if list(vip.spec.nodes) == [node]:
+            raise Refused(
+                msg(
+                    "group_nodes.address_only_on_node",
+                    "only {node} has the address {name} of group {group}; delete that VirtualIP first",
+                    node=node,
+                    name=vip.metadata.name,
+                    group=objects.name,
+                )
+            )
+        vip.spec.nodes[:] = [name for name in vip.spec.nodes if name != node]
+        if node in vip.spec.interface.per_node:
+            del vip.spec.interface.per_node[node]
+    if node in node_names(objects.group):
+        del objects.group.spec.nodes[node_names(objects.group).index(node)]
+
+
+def check_can_lose_node(objects: GroupObjects, node: str) -> None:
+    """Raise :class:`Refused` if the group depends on ``node`` for its current data, or still has to move off it."""
+    group = objects.group
+    for resource in objects.resources:
+        holders = _current_replicas(group, resource)
+        if holders is None or set(holders) - {node}:
+            continue
+        if holders:
+            raise Refused(
+                msg(
+                    "group_nodes.only_current_replica",
+                    "only {node} has the current data of group {group}; start {node} and the group until another "
+                    "replica is in sync, or give up the latest writes with 'hasys failover {group} --force "
+                    "--accept-loss --to NODE'",
+                    node=node,
+                    group=objects.name,
+                )
+            )
+        raise Refused(
+            msg(
+                "group_nodes.replicas_unknown",
+                "it is not known which node has the data of group {group}, so {node} may have the only replica; "
+                "start the group first ('hasys status {group}' shows what it waits for), or delete it",
+                node=node,
+                group=objects.name,
+            )
+        )
+    if group.status.assignment.node == node and len(group.spec.nodes) > 1 and group.spec.mode != pb.GroupSpec.Farm:
+        raise Refused(
+            msg(
+                "group_nodes.still_assigned",
+                "group {group} is still assigned to {node}; move it first with 'hasys failover {group}' if {node} "
+                "has failed, or with 'hasys drain {node}'",
+                node=node,
+                group=objects.name,
+            )
+        )
+
+
+def _current_replicas(group: pb.Group, resource: Resource) -> list[str] | None:
+    """Return the group's nodes that have all of a resource's data, the primary first, or None if it has no replicas."""
+    status = group.status
+    if resource.metadata.name in status.copies:
+        record = status.copies[resource.metadata.name]
+        holders = [record.primary, record.partner]
+    elif isinstance(resource, pb.ReplicatedDirectory):
+        holders = sorted(status.directories.members, key=lambda node: node != status.directories.writer)
+        if not resource.status.copies:  # It was added to a running group, and is replicated only from the next start.
+            holders = holders[:1]
+    elif resource_kind(resource).has_replicas:
+        holders = []
+    else:
+        return None
+    return [holder for holder in holders if holder in node_names(group)]
+
+
+def _virtual_ips(objects: GroupObjects) -> Iterator[pb.VirtualIP]:
+    return (resource for resource in objects.resources if isinstance(resource, pb.VirtualIP))
+
+
+def _choose_interface(vip: pb.VirtualIP, node: str, usual: str, interfaces: Interfaces) -> str:
+    """Return the node's only interface in the network of the virtual IP, or else the one with the ``usual`` name."""
+    network = ipaddress.ip_interface(vip.spec.address).network
+    matches = [
+        name
+        for name, addresses in interfaces.items()
+        if any(ipaddress.ip_interface(a).ip in network for a in addresses)
+    ]
+    if len(matches) == 1:
+        return matches[0]
+    if usual in interfaces:
+        return usual
+    raise Refused(
+        msg(
+            "group_nodes.no_interface",
+            "cannot choose an interface on {node} for {address} of group {group}; give exactly one of its interfaces "
+            "an address in {network}, then run the command again",
+            node=node,
+            address=vip.spec.address,
+            group=vip.metadata.group,
+            network=network,
+        )
+    )

@@ -1,0 +1,182 @@
+"""Tests that a server other than the first can replace members. Each machine has its own cluster directory."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import shutil
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import Result
+
+from hasys.api.client import Client, load_context
+from hasys.api.schema.errors import Denied
+from hasys.node import invitations
+from tests.proofs import proves
+from tests.support.cli.fixtures import Run
+from tests.support.cli.groups import GROUP
+from tests.support.cli.join_servers import join_server_pids
+from tests.support.cli.real_cluster import RealCluster
+from tests.support.fork_server import shared_fork_server
+from tests.support.messages import has_message
+from tests.support.ports import free_port
+
+__all__ = ["join_server_pids"]
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("join_server_pids")]
+
+
+class Machines:
+    """The first server n1, and machines that join it with tokens. Commands run on n1 until ``use`` selects another."""
+
+    def __init__(self, hasys: Run, root: Path) -> None:
+        self.hasys, self.root = hasys, root
+        self.cluster = cluster = RealCluster(hasys, root / "n1")
+        members = [f"--{'witness' if n == 'w' else 'node'}={n}={cluster.address(n)}" for n in ("n1", "n2", "w")]
+        cluster.run_ok("init", "--cluster", "real", *members, "--out", cluster.directory)
+        cluster.start(["n1"])
+        cluster.wait_until(lambda: cluster.run("status").exit_code != 3, "n1 responds")
+
+    def use(self, name: str) -> None:
+        self.cluster.directory = self.root / name
+
+    def join(self, name: str, output: str, *options: str) -> Result:
+        """Join a machine with the token that ``output`` has for it, and start its store."""
+        result = self.hasys(
+            "join", re.findall(rf"on {name}: +hasys join (\S+)", output)[-1], "--home", self.root / name, *options
+        )
+        assert result.exit_code == 0, result.output
+        with self.config(name).open("a") as settings:
+            settings.write(f"runDir: {self.root / name / name / 'run'}\n")
+        self.cluster.processes[name] = shared_fork_server().start_store(self.config(name), self.root / f"{name}.log")
+        return result
+
+    def form(self, *n2_options: str) -> None:
+        tokens = self.cluster.run_ok("invite", "n2", "w", "--door-port", free_port())
+        self.join("n2", tokens, *n2_options)
+        self.join("w", tokens)
+        for name in ("n2", "w"):
+            self.cluster.wait_until_voter(name)
+
+    def config(self, name: str) -> Path:
+        return self.root / name / name / "node.yaml"
+
+    def has_ca(self, name: str) -> bool:
+        return (self.root / name / "ca" / "ca.key").exists()
+
+    def servers(self, name: str) -> set[str]:
+        return {server.partition(":")[0] for server in load_context(self.root / name / "client").servers}
+
+    def ca_finding(self, name: str) -> tuple[str, str]:
+        findings = json.loads(self.hasys("doctor", "--config", self.config(name), "-o", "json").stdout)
+        return next((f["state"], f["found"]) for f in findings if f["check"] == "CA key")
+
+
+@pytest.fixture
+def machines(hasys: Run, tmp_path: Path) -> Iterator[Machines]:
+    created = Machines(hasys, tmp_path)
+    yield created
+    created.cluster.close()
+
+
+def test_second_server_replaces_the_dead_first_server_after_a_mistyped_address(machines: Machines) -> None:
+    cluster = machines.cluster
+    machines.form()
+    assert (machines.has_ca("n2"), machines.has_ca("w")) == (True, False)
+    cluster.kill("n1")
+    shutil.rmtree(machines.root / "n1")
+    machines.use("n2")
+    cluster.wait_until(lambda: cluster.states().get("n1") == "Silent", "n1 is missed")
+    invitations.write(cluster.directory, invitations.InvitationList(free_port()))
+
+    command = ("member", "replace", "n1", "n4", "--address")
+    assert cluster.run(*command, cluster.address("typo"), "--timeout", "10ms").exit_code == 4
+    machines.join("n4", cluster.run(*command, cluster.address("n4"), "--timeout", "10ms").stdout)
+    assert has_message(cluster.run_ok(*command, cluster.address("n4")), "member_workflow.replaced", node="n4")
+
+    assert cluster.states().keys() == {"n2", "n4", "w"}
+    assert machines.has_ca("n4")
+    current = {cluster.address(name) for name in ("n2", "n4", "w")}
+    cluster.wait_until(lambda: all(machines.servers(n) == current for n in ("n2", "n4", "w")), "client.yaml is updated")
+    cluster.wait_until(lambda: cluster.run(*command, cluster.address("n4")).exit_code == 0, "a second run succeeds")
+
+
+def test_doctor_warns_until_a_second_server_has_fetched_the_key(machines: Machines, hasys: Run) -> None:
+    machines.form("--no-ca")
+    assert machines.ca_finding("n2") == ("look", "only on n1")
+    assert has_message(hasys("cert", "fetch-ca", "--config", machines.config("w")).stderr, "ca.wrong_role")
+    result = hasys("cert", "fetch-ca", "--config", machines.config("n2"))
+    assert has_message(result.stdout, "cli_cert.ca_copied", node="n1")
+    first, second = (machines.root / name / "ca" for name in ("n1", "n2"))
+    assert {f.name: (f.read_bytes(), f.stat().st_mode) for f in first.iterdir()} == {
+        f.name: (f.read_bytes(), f.stat().st_mode) for f in second.iterdir()
+    }
+    assert machines.ca_finding("n1")[1] == "on n1, n2"
+
+    (second / "ca.key").unlink()
+    machines.cluster.kill("n1")
+    assert has_message(hasys("cert", "fetch-ca", "--config", machines.config("n2")).stderr, "ca.holder_unreachable")
+
+
+@proves("T74")
+def test_key_is_sent_only_to_an_administrator_certificate_on_a_direct_connection(machines: Machines) -> None:
+    cluster = machines.cluster
+    machines.form()
+    cluster.run_ok("cert", "issue", "kim", "--person", "--ca", cluster.directory / "ca", "--out", machines.root / "kim")
+    access = "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {role: Administrator, person: kim}\n"
+    cluster.run_ok("apply", "-f", "-", text=access)
+
+    async def request_key(client_dir: Path, server: str) -> bytes:
+        context = replace(load_context(client_dir), servers=(f"{cluster.address(server)}:7411",), follow_leader=False)
+        async with Client(context) as client:
+            return (await client.get_ca("n1", include_key=True)).key
+
+    admin = machines.root / "n2" / "client"
+    assert asyncio.run(request_key(admin, "n1")) == (cluster.directory / "ca" / "ca.key").read_bytes()
+    for client_dir, server in ((admin, "w"), (machines.root / "w" / "client", "n1"), (machines.root / "kim", "n1")):
+        with pytest.raises(Denied):
+            asyncio.run(request_key(client_dir, server))
+
+
+def test_administrator_certificate_of_a_removed_server_is_rejected_until_the_name_is_added_again(
+    machines: Machines,
+) -> None:
+    cluster = machines.cluster
+    machines.form()
+    cluster.run_ok("cert", "issue", "admin-kim", "--ca", cluster.directory / "ca", "--out", machines.root / "kim")
+    cluster.run_ok("member", "remove", "n2")
+    machines.use("n2")
+    cluster.wait_until(
+        lambda: has_message(cluster.run("member", "list").stderr, "authentication.removed_server", node="n2"),
+        "the certificate of n2 is rejected",
+    )
+    assert machines.hasys("--context", machines.root / "kim", "member", "list").exit_code == 0
+
+    cluster.kill("n2")
+    shutil.rmtree(machines.root / "n2")
+    machines.use("n1")
+    machines.join("n2", cluster.run_ok("member", "add", "n2", "--address", cluster.address("n2")))
+    machines.use("n2")
+    cluster.wait_until_voter("n2")
+
+
+def test_dead_first_server_returns_under_its_name_at_another_address(machines: Machines) -> None:
+    cluster = machines.cluster
+    machines.form("--no-ca")
+    machines.use("n2")
+    command = ("member", "replace", "n1", "n1", "--address", cluster.address("new"), "--timeout", "10ms")
+    assert has_message(cluster.run_refused(*command), "member_workflow.name_taken", node="n1")
+    assert machines.has_ca("n2"), "the command copies the key if this server lacks it"
+    cluster.kill("n1")
+    shutil.rmtree(machines.root / "n1")
+    cluster.wait_until(lambda: cluster.states().get("n1") == "Silent", "n1 is missed")
+    invitations.write(cluster.directory, invitations.InvitationList(free_port()))
+    machines.join("n1", cluster.run(*command).stdout)
+    cluster.wait_until_voter("n1")
+    assert has_message(cluster.run_ok(*command), "member_workflow.already_running", node="n1")
+    current = {cluster.address(name) for name in ("new", "n2", "w")}
+    cluster.wait_until(lambda: all(machines.servers(n) == current for n in ("n1", "n2", "w")), "client.yaml is updated")
