@@ -11,6 +11,7 @@ EXAMPLES: dict[str, list[str]] = {
     "doctor": ["hasys doctor", "hasys doctor --config /etc/hasys/shop/n1/node.yaml"],
     "init": [
         "hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12 --witness w=192.0.2.13",
+        "hasys init --undo",
     ],
     "join": ["hasys join TOKEN"],
     "protect": [

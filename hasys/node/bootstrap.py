@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import ipaddress
+import socket
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from hasys.api.join.token import JoinToken
@@ -16,6 +19,9 @@ from hasys.node.join_server_launcher import invite_members
 from hasys.node.member_machine_verification import filter_local_addresses
 from hasys.node.systemd_unit_installer import install_service
 from hasys.workflows.progress import ProgressCallback
+
+PROBE_TIMEOUT_SECONDS = 2.5
+"""Time for another machine to respond. It allows for one lost packet."""
 
 
 def find_local_member(plan: ClusterPlan) -> Member | None:
@@ -37,6 +43,47 @@ def require_local_member(plan: ClusterPlan) -> None:
                 "directories to --out DIR",
             )
         )
+
+
+def probe_other_members(plan: ClusterPlan, local_member: Member) -> list[str]:
+    """Return a warning for each address of another member that is probably mistyped.
+
+    A machine that is ready to join refuses a connection to its API port. Each address is probed from this member's
+    address in the same network, as the cluster will connect to it. A member on loopback has no other machines.
+    """
+    local_addresses = filter_local_addresses(local_member.addresses)
+    probes = [
+        (member, source, address)
+        for member in plan.members
+        if member is not local_member
+        for source, address in zip(local_member.addresses, member.addresses, strict=False)
+        if source in local_addresses and not ipaddress.ip_address(source).is_loopback
+    ]
+    with ThreadPoolExecutor(len(probes) or 1) as pool:
+        return [problem for problem in pool.map(lambda probe: probe_address(*probe), probes) if problem]
+
+
+def probe_address(member: Member, source: str, address: str) -> str:
+    """Connect from ``source`` to a future member's API port, and return a warning unless the port is closed."""
+    try:
+        socket.create_connection((address, member.api_port), PROBE_TIMEOUT_SECONDS, (source, 0)).close()
+    except ConnectionRefusedError:
+        return ""
+    except OSError:
+        return msg(
+            "init.member_unreachable",
+            "{member} does not respond at {address}; check the address, and that the machine is running and its "
+            "firewall allows TCP port {port}",
+            member=member.name,
+            address=address,
+            port=member.api_port,
+        )
+    return msg(
+        "init.member_port_open",
+        "a program already listens on {address}, the address of {member}; that machine may belong to another cluster",
+        address=endpoint(address, member.api_port),
+        member=member.name,
+    )
 
 
 def check_ports_free(local_member: Member, join_port: int) -> None:

@@ -94,7 +94,8 @@ class JoinAttempt:
                 msg(
                     "join.wrong_machine",
                     "this machine has none of the addresses of {member} ({addresses}); run the command on "
-                    "{member}, or configure the address on this machine first",
+                    "{member}, or configure the address on this machine first. If the address was mistyped, see "
+                    "'hasys docs install'",
                     member=introduction.member,
                     addresses=", ".join(introduction.addresses),
                 )
@@ -127,7 +128,7 @@ class JoinAttempt:
                     msg(
                         "join.already_configured",
                         "{path} already exists, so this machine was set up before; run 'hasys leave' to remove "
-                        "it from its cluster, or delete the directory if it is no longer needed",
+                        "it from its cluster, or 'hasys init --undo' if that cluster was created by mistake",
                         path=directory,
                     )
                 )

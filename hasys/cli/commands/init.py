@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import click
+from click.core import ParameterSource
 
 from hasys.api.join.token import JOIN_PORT
 from hasys.cli.copy_instructions import print_copy_instructions
@@ -24,12 +25,15 @@ from hasys.node import systemd
 from hasys.node.bootstrap import (
     check_ports_free,
     find_local_member,
+    probe_other_members,
     require_local_member,
     start_service_and_invite_members,
 )
 from hasys.node.cluster_config_directory_writer import check_directories_absent, write_cluster_directories
+from hasys.node.config_discovery import load_local_config
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
-from hasys.node.init_validation import ClusterPlan, assign_sites, parse_member, plan_cluster
+from hasys.node.init_validation import ClusterPlan, assign_sites, check_dns_label, parse_member, plan_cluster
+from hasys.node.join_server_launcher import load_local_member
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 
 _POLICY_NOTICES = {
@@ -115,7 +119,15 @@ _POLICY_NOTICES = {
     "start if the default directory is used; on a terminal, ask first.",
 )
 @JOIN_PORT_OPTION
+@click.option(
+    "--undo",
+    is_flag=True,
+    help="Remove a cluster that has no groups from this machine, so that you can create it again.",
+)
+@click.option("--yes", is_flag=True, help="With --undo, do not ask for confirmation.")  # fmt: skip
+@click.pass_context
 def init(
+    ctx: click.Context,
     cluster: str | None,
     nodes: Sequence[str],
     witnesses: Sequence[str],
@@ -132,6 +144,8 @@ def init(
     out: Path | None,
     start: bool | None,
     door_port: int | None,
+    undo: bool,
+    yes: bool,
 ) -> None:
     """Create a cluster, with keys and settings for every member.
 
@@ -139,7 +153,15 @@ def init(
     each of the other members. On a terminal, it prompts for required settings that were not given as options.
 
     With --out, it only writes DIR/NODE/ for every node and the witness, DIR/client/ and DIR/ca/.
+
+    After a mistake, such as a wrong address, run 'hasys init --undo' here and on each machine that has joined.
     """
+    if undo:
+        given = {name for name in ctx.params if ctx.get_parameter_source(name) is not ParameterSource.DEFAULT}
+        if given - {"undo", "yes", "cluster", "out"}:
+            raise click.UsageError(msg("cli_init.undo_options", "--undo accepts only --cluster, --out and --yes"))
+        _undo(out or (node_paths.CLUSTERS_DIR / check_dns_label("--cluster", cluster) if cluster else None), yes)
+        return
     members = [parse_member(n, "Voter") for n in nodes]
     members += [parse_member(w, "Witness") for w in witnesses]
     members += [parse_member(o, "Observer") for o in observers]
@@ -172,6 +194,14 @@ def init(
             )
         )
     local_member = find_local_member(plan) if start is not False else None
+    if local_member and (problems := probe_other_members(plan, local_member)):
+        for problem in problems:
+            warn(msg("cli_member.warning", "warning: {message}", message=problem))
+        if _is_interactive():
+            question = msg("cli_init.ask_despite_warnings", "Create the cluster with these addresses")
+            click.confirm(translate(question), default=True, abort=True)
+        else:
+            warn(msg("cli_init.undo_hint", "if an address is wrong, run 'hasys init --undo' and start again"))
     if local_member and start is None and _is_interactive():
         question = (
             msg("cli_init.ask_install", "Install its service and start it now")
@@ -195,6 +225,23 @@ def init(
         _print_next_steps(plan, out)
     if first_group:
         echo(msg("cli_init.then_apply", "  then: hasys apply -f {path} --wait", path=out / first_group.filename))
+
+
+def _undo(cluster_dir: Path | None, yes: bool) -> None:
+    from hasys.node import init_undo
+
+    config = load_local_member(cluster_dir) if cluster_dir else load_local_config()
+    init_undo.check_cluster_unused(config)
+    if not yes:
+        question = msg(
+            "cli_init.confirm_undo",
+            "{node} will stop, and the keys and state of cluster {cluster} on this machine will be deleted. Continue",
+            node=config.name,
+            cluster=config.cluster,
+        )
+        click.confirm(translate(question, err=True), abort=True, err=True)
+        init_undo.check_cluster_unused(config)  # The question may have been open for long.
+    init_undo.remove_cluster(config, echo)
 
 
 def _is_interactive() -> bool:

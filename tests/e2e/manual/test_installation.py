@@ -63,6 +63,22 @@ def test_install_behind_firewalls(servers: Servers, page: Reader) -> None:
     assert node_states(servers) == {"n1": "Ready", "n2": "Ready", "w": "Ready"}
 
 
+@pytest.mark.page("guides/install.md", "Undo hasys init")
+def test_mistyped_address_is_reported_and_undone(servers: Servers, page: Reader) -> None:
+    servers.boot("n1", "n2", "w")
+    command = "hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12 --witness w=192.0.2.31"
+    assert has_message(run(servers, "n1", command, status=1, answers="n"), "init.member_unreachable", member="w")
+    servers["n1"].run("test ! -e /etc/hasys/shop")
+    run(servers, "n2", run(servers, "n1", command).partition("on n2:")[2].splitlines()[0])
+    for name in ("n1", "n2"):
+        page.run_through(f"{name}# hasys init --undo", answers="y")
+        servers[name].run("test ! -e /etc/hasys/shop && ! pgrep -f 'm hasy[s]'")
+    servers.create_cluster()
+    servers.create_web()
+    assert has_message(run(servers, "n1", "hasys init --undo --yes", status=1), "init_undo.has_groups")
+    servers.wait_redundant("web")
+
+
 @pytest.mark.page("guides/uninstall.md", "Remove a pip installation")
 @pytest.mark.page("guides/upgrade.md", "Upgrade a pip installation")
 @pytest.mark.page("guides/install.md", "With pip", "Distribute the keys without tokens")

@@ -180,3 +180,27 @@ def test_dead_first_server_returns_under_its_name_at_another_address(machines: M
     assert has_message(cluster.run_ok(*command), "member_workflow.already_running", node="n1")
     current = {cluster.address(name) for name in ("new", "n2", "w")}
     cluster.wait_until(lambda: all(machines.servers(n) == current for n in ("n1", "n2", "w")), "client.yaml is updated")
+
+
+def test_undo_removes_an_unused_cluster_from_one_machine_after_the_other(machines: Machines, hasys: Run) -> None:
+    machines.form()
+    undo = ("init", "--undo", "--yes", "--out")
+    assert has_message(hasys(*undo, machines.root / "n1").stderr, "init_undo.still_running")
+    for name in ("n1", "n2", "w"):  # The last two find no leader.
+        machines.cluster.kill(name)
+        result = hasys(*undo, machines.root / name)
+        assert result.exit_code == 0, result.output
+        assert not list((machines.root / name).glob("*/"))
+
+
+def test_undo_refuses_a_cluster_with_groups_even_without_a_leader(machines: Machines, hasys: Run) -> None:
+    cluster = machines.cluster
+    machines.form()
+    cluster.kill("n2")  # The entry is then certainly in the logs of the other two.
+    cluster.wait_until(lambda: cluster.states().get("n2") == "Silent", "n2 is missed")
+    cluster.run_ok("apply", "-f", "-", text=GROUP.format(name="web", node="n1"))
+    for name, stopped in (("n1", ()), ("w", ("n1",)), ("n1", ())):
+        cluster.kill(*stopped)
+        result = hasys("init", "--undo", "--yes", "--out", machines.root / name)
+        assert has_message(result.stderr, "init_undo.has_groups", names="web")
+        assert machines.config(name).exists()
