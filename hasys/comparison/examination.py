@@ -253,7 +253,8 @@ class Examiner:
             expires, names = certificate_validity.read_validity(file).not_after, certificate_validity.read_names(file)
         except ConfigRefused:
             return FileContent(Fact(attributes))
-        attributes["names"] = self._digester.digest(*sorted({self._digester.make_portable(name) for name in names}))
+        attributes["names"] = self._digester.digest(*sorted(set(names)))
+        attributes["portable_names"] = self._digester.digest(*sorted(set(map(self._digester.make_portable, names))))
         return FileContent(Fact(attributes), expires=expires)
 
 

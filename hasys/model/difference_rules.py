@@ -17,8 +17,8 @@ PRIVATE_PREFIX = "#"
 """Marks the value of a setting as a digest."""
 UNLIMITED, DEFAULT = "infinity", "default"
 MAX_NAMED_SETTINGS = 4
-_CONTENT = ("content", "portable", "packaged")
-"""The attributes that describe a file's content. ``portable`` is the digest without the node's names and addresses."""
+_CONTENT = ("content", "portable", "packaged", "names", "portable_names")
+"""The attributes that describe a file's content. A ``portable`` digest leaves out the node's names and addresses."""
 _SUFFIXES = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _MEMORY_TOLERANCE = 0.9
 """Machines of the same size report slightly different amounts of memory."""
@@ -231,7 +231,7 @@ def _is_mode_worse(active: NodeFact, standby: NodeFact) -> bool:
 
 def _assess_content(active: NodeFact, standby: NodeFact) -> Assessment:
     if active["names"] and standby["names"]:
-        if active["names"] != standby["names"]:
+        if not any(active[name] and active[name] == standby[name] for name in ("names", "portable_names")):
             message = msg("difference.certificate_names", "the certificates have different names or types of issuer")
             return Assessment(message, is_breaking=True)
         return Assessment(msg("difference.certificate", "another certificate for the same names"), is_breaking=False)

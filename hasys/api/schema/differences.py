@@ -85,7 +85,7 @@ def _covers(acceptance: pb.DifferenceAcceptance, difference: pb.Difference, node
 
 def fact_fingerprint(fact: pb.Fact) -> str:
     """Return a short identifier of a fact. The settings are left out, because the content's digest covers them."""
-    return _fingerprint(sorted(item for item in fact.attributes.items() if item[0] != "portable"))
+    return _fingerprint(sorted(item for item in fact.attributes.items() if not item[0].startswith("portable")))
 
 
 def difference_fingerprint(difference: pb.Difference) -> str:
