@@ -28,6 +28,8 @@ MAX_DIRECTORY_FILES, MAX_DIRECTORY_ENTRIES = 300, 3000
 MAX_REFERENCE_DEPTH = 4
 MAX_DEPENDENTS = 30
 """A package with more dependents than this is a library or an interpreter, and they are not its plugins."""
+MAX_LOCALES = 50
+"""A machine with more locales than this has a package with all of them, which is compared instead."""
 _SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _VOLATILE = ("/proc", "/sys", "/dev", "/run", "/tmp", "/var/tmp", "/var/cache", "/var/lock", "/etc/hasys")  # noqa: S108
 _MACHINE_FILES = frozenset(f"/etc/{name}" for name in (
@@ -98,6 +100,10 @@ class Discovery:
             self._add(f"package:{name}")
         for name in requirements.users:
             self._add_user(name)
+        locales = system_settings.list_locales(self._machine) if requirements.uses_any_locale else frozenset()
+        for name in sorted(locales) if len(locales) <= MAX_LOCALES else ():
+            if "_" in name:  # C.utf8 belongs to the C library, and locale-archive is no locale.
+                self._add(f"locale:{name}")
         for path in requirements.managed_paths:
             self._add_mounts(os.path.dirname(path))
             if is_below(path, "/etc", "/usr/local/etc"):

@@ -46,11 +46,12 @@ class Requirements:
     """The files and directories that hasys itself makes the same on every node."""
     shares_files: bool = False
     """Whether files move between the nodes with their numeric owners."""
+    uses_any_locale: bool = False
+    """Whether the data can refer to a locale that no configuration names, as a database does."""
 
     def __add__(self, other: Requirements) -> Requirements:
-        names = [field.name for field in fields(self) if field.name != "shares_files"]
-        combined = {name: getattr(self, name) + getattr(other, name) for name in names}
-        return Requirements(**combined, shares_files=self.shares_files or other.shares_files)
+        pairs = {field.name: (getattr(self, field.name), getattr(other, field.name)) for field in fields(self)}
+        return Requirements(**{name: a | b if isinstance(a, bool) else a + b for name, (a, b) in pairs.items()})
 
     @property
     def runs_programs(self) -> bool:

@@ -23,8 +23,10 @@ def _requirements(resource: pb.PostgreSQL) -> Requirements:
     return Requirements(
         programs=(f"/usr/lib/postgresql/{cluster.partition('/')[0]}/bin/postgres",) if is_debian_name else (),
         configuration=tuple(f"{directory}/{name}" for name in _CONFIG_NAMES),
-        packages=("libc6", "glibc"),  # The C library defines the order of text in indexes.
+        # The C library and its locales define the order of text in indexes.
+        packages=("libc6", "glibc", "locales-all", "glibc-all-langpacks"),
         users=("postgres",),
+        uses_any_locale=True,
     )
 
 
