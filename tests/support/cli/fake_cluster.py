@@ -31,6 +31,8 @@ class FakeCluster:
     what_if_requests: list[api.WhatIfRequest] = field(default_factory=list)
     forecasts: dict[str, api.WhatIfResponse] = field(default_factory=dict)
     """The what-if responses by the name of the lost node. The empty key holds the response for an operation."""
+    comparison: api.DifferencesResponse = field(default_factory=api.DifferencesResponse)
+    acceptances: list[api.AcceptDifferencesRequest] = field(default_factory=list)
     applied: list[tuple[list[str], bool, bool]] = field(default_factory=list)
     deleted: list[Ref] = field(default_factory=list)
     tried_monitors: list[tuple[str, str, str, mpb.MonitorSpec | None]] = field(default_factory=list)
@@ -111,6 +113,13 @@ class FakeCluster:
             raise self.watch_error
         if not self.ends_watch:
             await anyio.sleep_forever()
+
+    async def differences(self, group: str) -> api.DifferencesResponse:
+        return self.comparison
+
+    async def accept_differences(self, request: api.AcceptDifferencesRequest) -> api.DifferencesResponse:
+        self.acceptances.append(request)
+        return self.comparison
 
     async def try_monitor(
         self, node: str, group: str, name: str, spec: mpb.MonitorSpec | None = None

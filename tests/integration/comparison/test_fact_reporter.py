@@ -1,0 +1,85 @@
+"""Test what an agent sends to the leader for the comparison of nodes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from hasys.comparison.collector import Collector
+from hasys.comparison.machine import Machine
+from hasys.reconciler.fact_reporter import FactReporter
+from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.reconciler.store_client import WatchBatch
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from tests.support.store.builders import group, vip
+
+pytestmark = pytest.mark.anyio
+
+UNIT = pb.Object(
+    systemd_unit=pb.SystemdUnit(
+        metadata=pb.Metadata(name="server", group="web"), spec=pb.SystemdUnitSpec(unit="app.service")
+    )
+)
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+class Leader:
+    """Records the facts that it receives, and gives prepared responses."""
+
+    def __init__(self, *responses: api.GroupKeys) -> None:
+        self.responses = list(responses)
+        self.calls = 0
+        self.reports: list[api.GroupFacts] = []
+
+    async def exchange(self, request: api.ExchangeFactsRequest) -> api.ExchangeFactsResponse:
+        self.calls += 1
+        self.reports += [report for report in request.groups if not report.unchanged]
+        groups = [self.responses.pop(0)] if request.groups and self.responses else []
+        return api.ExchangeFactsResponse(groups=groups, digest_key=b"key")
+
+
+def make_reporter(root: Path, leader: Leader, *objects: pb.Object) -> FactReporter:
+    cache = ObjectCache()
+    cache.apply(WatchBatch([(obj, False) for obj in objects], synced=True))
+    return FactReporter("n1", cache, Collector(Machine(str(root)), ()), leader.exchange, "groups")
+
+
+@pytest.mark.parametrize("objects", [(group(), vip()), (group("web", "n1"), UNIT), (group("web", "n2", "n3"), UNIT)])
+async def test_nothing_is_sent_if_there_is_nothing_to_compare(tmp_path: Path, objects: tuple[pb.Object, ...]) -> None:
+    leader = Leader()
+    await make_reporter(tmp_path, leader, *objects).report()
+    assert leader.calls == 0
+
+
+async def test_facts_are_sent_again_only_after_a_change(tmp_path: Path) -> None:
+    leader = Leader()
+    reporter = make_reporter(tmp_path, leader, group(), UNIT)
+    await reporter.report()
+    await reporter.report()
+    (tmp_path / "etc/systemd/system").mkdir(parents=True)
+    (tmp_path / "etc/systemd/system/app.service").write_text("[Service]\nNice=1\n")
+    await reporter.report()
+    assert [report.facts["unit:app.service"].attributes.get("type") for report in leader.reports] == [None, "loaded"]
+
+
+async def test_keys_of_other_nodes_are_examined_but_not_claimed(tmp_path: Path) -> None:
+    leader = Leader(api.GroupKeys(group="web", keys=["file:/etc/a.conf"], keys_version="v"))
+    await make_reporter(tmp_path, leader, group(), UNIT).report()
+    last = leader.reports[-1]
+    assert ("file:/etc/a.conf" in last.facts, "file:/etc/a.conf" in last.discovered, last.keys_version) == (
+        True,
+        False,
+        "v",
+    )
+
+
+async def test_new_leader_gets_the_facts_at_once(tmp_path: Path) -> None:
+    leader = Leader(api.GroupKeys(group="web", resend=True))
+    await make_reporter(tmp_path, leader, group(), UNIT).report()
+    assert len(leader.reports) == 2
