@@ -222,6 +222,11 @@ function GroupChange({ group }: { group: GroupForecast }) {
       </p>
       {moves && times.length > 0 && <p>{t('action.outage', { times: times.join(', ') })}</p>}
       {group.reason && <p className={moves && group.target ? undefined : 'warn'}>{group.reason}</p>}
+      {group.differences && (
+        <Alert color="red">
+          {t('differences.moveWarning', { node: group.target, why: group.differences })}
+        </Alert>
+      )}
       {group.alone && group.target && <p className="warn">{t('action.alone', { why: group.alone })}</p>}
     </div>
   )

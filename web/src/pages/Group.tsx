@@ -1,6 +1,7 @@
 import { Link } from 'wouter'
 import { AcknowledgeButton } from '../components/AcknowledgeButton'
 import { ActionMenu } from '../components/ActionMenu'
+import { DifferencesPanel } from '../components/DifferencesPanel'
 import { DrillPanel } from '../components/DrillPanel'
 import { EventList, mergeEvents } from '../components/EventList'
 import { FarmInstances } from '../components/FarmInstances'
@@ -117,6 +118,9 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       >
         <ResourceFlow view={view} resources={stored?.resources ?? []} events={events} />
       </Panel>
+      {!unreachable && cluster.view?.quorum && (
+        <DifferencesPanel cluster={cluster.id} view={view} allowed={permissions.operate} />
+      )}
       <MetricCharts cluster={cluster.id} group={view.name} active={view.active} />
       <div className="tiles">
         <Panel title={t('group.protection')}>

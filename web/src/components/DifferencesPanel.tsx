@@ -1,0 +1,140 @@
+import { Button, TextInput } from '@mantine/core'
+import { useMutation, useQuery, useQueryClient } from '@tanstack/react-query'
+import { useState } from 'react'
+import { rpc } from '../api/client'
+import { Differences, type DifferenceView, type GroupView } from '../generated/hasys/v1/api_pb'
+import { useI18n } from '../i18n/format'
+import classes from './DifferencesPanel.module.css'
+import { Health } from './Health'
+import { Panel } from './Panel'
+
+const REFRESH_MILLISECONDS = 10_000
+
+interface DifferencesPanelProps {
+  cluster: string
+  view: GroupView
+  /** True if the user may accept differences. */
+  allowed: boolean
+}
+
+/** Show how the other nodes of a group differ from its Active, and let an operator accept a difference. */
+export function DifferencesPanel({ cluster, view, allowed }: DifferencesPanelProps) {
+  const { t } = useI18n()
+  // The status arrives at once, so a change in it refreshes the list before the next interval.
+  const queryKey = ['differences', cluster, view.name, view.active, view.differences, view.notableDifferences]
+  const { data, error } = useQuery({
+    queryKey,
+    queryFn: () => rpc(Differences.method.get, { group: view.name }, cluster),
+    refetchInterval: REFRESH_MILLISECONDS,
+    placeholderData: (previous) => (previous?.group === view.name ? previous : undefined),
+    retry: false,
+  })
+  if (!error && !data?.compared && !data?.differences.length) return null
+  return (
+    <Panel title={t('differences.title')} flush>
+      <ul className={classes.list}>
+        {error && <li className="quiet">{error.message}</li>}
+        {data?.differences.map((item) => (
+          <DifferenceRow
+            key={`${item.node} ${item.key}`}
+            cluster={cluster}
+            group={view.name}
+            item={item}
+            allowed={allowed}
+          />
+        ))}
+        {data && data.omitted > 0 && <li>{t('differences.omitted', { number: data.omitted })}</li>}
+        {data && data.unreported.length > 0 && (
+          <li className="warn">{t('differences.unreported', { nodes: data.unreported.join(', ') })}</li>
+        )}
+        {data && !data.differences.length && !data.unreported.length && (
+          <li>
+            <Health condition="well">
+              {t('differences.none', { node: data.active, number: data.compared })}
+            </Health>
+          </li>
+        )}
+      </ul>
+    </Panel>
+  )
+}
+
+interface DifferenceRowProps {
+  cluster: string
+  group: string
+  item: DifferenceView
+  allowed: boolean
+}
+
+function DifferenceRow({ cluster, group, item, allowed }: DifferenceRowProps) {
+  const { t, time } = useI18n()
+  const queryClient = useQueryClient()
+  // The fingerprint is kept from the moment of the click, so that a later change is not accepted unseen.
+  const [reviewed, setReviewed] = useState('')
+  const [reason, setReason] = useState('')
+  const mutation = useMutation({
+    mutationFn: (revoke: boolean) =>
+      rpc(Differences.method.accept, { group, keys: { [item.key]: reviewed }, reason, revoke }, cluster),
+    onSettled: () => {
+      setReviewed('')
+      setReason('')
+      return queryClient.invalidateQueries({ queryKey: ['differences', cluster, group] })
+    },
+  })
+  const severity = item.accepted ? 'Accepted' : item.severity === 'Breaking' ? 'Breaking' : 'Notable'
+  const condition = ({ Accepted: 'well', Breaking: 'failed', Notable: 'degraded' } as const)[severity]
+  return (
+    <li>
+      <div className={classes.text}>
+        <Health condition={condition}>{`${item.node}: ${t(`differences.${severity}`)}`}</Health>
+        <code>{item.key}</code>
+        <p>{item.message}</p>
+        {item.acceptance && (
+          <p className="quiet">
+            {t('differences.acceptedBy', { actor: item.acceptance.actor, when: time(item.acceptance.time) })}{' '}
+            {item.acceptance.reason}
+          </p>
+        )}
+        {mutation.error && (
+          <p className="warn" role="alert">
+            {mutation.error.message}
+          </p>
+        )}
+      </div>
+      {allowed && reviewed && (
+        <form
+          className={classes.form}
+          onSubmit={(event) => {
+            event.preventDefault()
+            mutation.mutate(false)
+          }}
+        >
+          <TextInput
+            size="xs"
+            aria-label={t('action.reason')}
+            placeholder={t('action.reason')}
+            value={reason}
+            maxLength={256}
+            onChange={(event) => setReason(event.currentTarget.value)}
+          />
+          <Button size="compact-sm" type="submit" loading={mutation.isPending}>
+            {t('differences.confirm')}
+          </Button>
+          <Button size="compact-sm" variant="default" onClick={() => setReviewed('')}>
+            {t('action.no')}
+          </Button>
+        </form>
+      )}
+      {allowed && !reviewed && (
+        <Button
+          size="compact-sm"
+          variant="default"
+          loading={mutation.isPending}
+          onClick={() => (item.accepted ? mutation.mutate(true) : setReviewed(item.fingerprint))}
+        >
+          {t(item.accepted ? 'differences.revoke' : 'differences.accept')}
+        </Button>
+      )}
+    </li>
+  )
+}
