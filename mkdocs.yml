@@ -83,6 +83,7 @@ nav:
           - guides/monitors.md
           - guides/failover-policies.md
           - guides/group-dependencies.md
+          - guides/differences.md
           - guides/drills.md
       - Direct clients to a service:
           - guides/farms.md
@@ -157,6 +158,7 @@ nav:
           - development/architecture/postgresql-rewind.md
           - development/architecture/directories.md
           - development/architecture/farms.md
+          - development/architecture/comparison.md
       - development/testing.md
       - development/lab.md
       - development/features.md

@@ -23,6 +23,7 @@ IDS = [
     "J2",
     "J4",
     "J5",
+    "J6",
     "K1",
 ]
 FEATURES = feature_rows()

@@ -7,6 +7,7 @@ import pytest
 
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import until
+from tests.proofs import proves
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
 
@@ -36,6 +37,7 @@ def differences(cluster: Cluster, *options: str) -> list[dict[str, Any]]:
     return found
 
 
+@proves("J6")
 def test_difference_is_reported_but_does_not_prevent_failover() -> None:
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
