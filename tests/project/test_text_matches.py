@@ -28,10 +28,12 @@ TOKENS = frozenset({
     " NODE", "the manager did not observe the cluster", 'name="root" content=""', "hasys manager join",
     "# Written by hasys \\((\\w+)\\).*\\n", "# plan: ", "hasys drill ", "it drains", "not used here",
     'prefix "hasys"', "# hasys starts and stops this cluster", "# previous mode: manual\n", "hasys slots: ",
+    "^# hasys (?:clients )?begin.*?^# hasys (?:clients )?ends?$|^",
     "hasys leaves: ", '{"processes": true}', "it is brought up to date", "hasys: ",
 })  # fmt: skip
 """Strings with a fixed form. tests/compatibility/test_tokens.py pins those that are stored or sent."""
 FOREIGN_TEXT = frozenset({
+    "PRIVATE KEY-----",
     "Error: ", "No such file or directory", "^\\s*chain in_(\\S+) \\{", "elements = {", "scope global",
     ' "(?:[^"\\\\]|\\\\.)*"?                                      # a', "Failed to", "No such resource", "Cancel ",
     "connection {", "error|fatal|emerg|panic|fail|cannot|can't|could not|unable|d",

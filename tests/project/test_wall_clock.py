@@ -51,6 +51,8 @@ ALLOWED_READERS = {
     "node/post_upgrade_process_restarter.py": (
         "turns of members that upgrade at once; safety depends only on the health checks"
     ),
+    "comparison/examination.py": "whether a service's certificate has expired",
+    "comparison/machine.py": "whether a file's timestamp is too recent for its content to be cached",
     "cli/connection_diagnosis.py": "a message that a certificate has expired",
     "api/server/caller_permission_lookup.py": "the expiry of a web manager that has not connected for months",
     "api/server/authorization.py": "the hour at which a web manager last connected",
