@@ -7,7 +7,7 @@ from playwright.sync_api import Page, expect
 
 from hasys.lab.cluster import group_of
 from tests.e2e.browser.navigation import visit
-from tests.e2e.comparison.test_differences import INSTALL, KEY, MANIFEST
+from tests.e2e.comparison.example_application import INSTALL, KEY, MANIFEST
 from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster
 

@@ -7,29 +7,12 @@ import pytest
 
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import until
+from tests.e2e.comparison.example_application import INSTALL, KEY, MANIFEST
 from tests.proofs import proves
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
-
-KEY = "file:/opt/shop/shop.conf"
-MANIFEST = """
-apiVersion: hasys/v1
-kind: Group
-metadata: {name: shop}
-spec: {nodes: [{name: n1, priority: 100}, {name: n2}]}
----
-apiVersion: hasys/v1
-kind: Application
-metadata: {name: server, group: shop}
-spec: {run: {command: [/opt/shop/bin/serve]}}
-"""
-INSTALL = """
-mount -t tmpfs tmpfs /opt && mkdir -p /opt/shop/bin && cd /opt/shop
-printf '#!/bin/sh\\nexec sleep 86400\\n' >bin/serve && chmod 755 bin/serve
-printf 'name = %s\\nbind-address = %s\\npassword = %s\\n' "$(hostname)" "$1" "$2" >shop.conf
-"""
 
 
 def differences(cluster: Cluster, *options: str) -> list[dict[str, Any]]:
