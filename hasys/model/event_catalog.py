@@ -568,8 +568,8 @@ _REASONS = (
     ),
     EventReason(
         "ConfigFileReplaced", W, "{resource}: {cause}",
-        meaning="The file was replaced with the stored content. The version that was edited on that node is saved next "
-        "to it.",
+        meaning="The file was replaced with the stored content. The previous version is saved next to it, because it "
+        "was edited on that node or because the stored content was restored from a backup.",
         advice="Compare the two versions. To change the file on every node, edit it on the node that runs the group.",
     ),
     EventReason(

@@ -304,6 +304,7 @@ class Agent:
                 get_volume_record=lambda volume: ReplicaRecordClient(config.name, self.cache, store, ref_of(volume)),
                 save_file=store.save_file,
                 quarantine=quarantine,
+                get_cluster_generation=lambda: self.cache.cluster_generation,
                 create_server_check=BackendCheckFactory(base_cgroup, config.name).create_probe,
                 get_dns_target=partial(find_dns_target, self.cache, config.name),
             ).create,

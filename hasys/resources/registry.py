@@ -98,6 +98,9 @@ class DriverFactory:
     quarantine: Quarantine | None = None
     """The quarantine that lists the edited files which a ConfigFile replaces."""
 
+    get_cluster_generation: Callable[[], int] = lambda: 0
+    """Return the cluster generation, which increases with each restore of a backup and each site takeover."""
+
     create_server_check: Callable[[pb.LoadBalancer, pb.RealServer], ServerCheck] = lambda balancer, server: (
         _always_healthy
     )

@@ -2,7 +2,8 @@
 
 The content is kept in the store. The node that acquires the group writes the file before later resources start. An edit
 on that node is saved to the store, and the event names the node. Nothing happens on the other nodes, because nothing
-reads the file there. When hasys replaces content that a user wrote, it keeps a backup next to the file.
+reads the file there. When hasys replaces content that a user wrote, or that the store may have lost, it keeps a
+backup next to the file.
 
 If a check command is configured, content that the application would reject never spreads to other nodes. Discovering
 the problem after a failover would be too late.
@@ -48,6 +49,14 @@ POLL_SECONDS = 1.0
 RETRY_SECONDS = 10.0
 """The delay before another attempt to save an edit to the store."""
 
+_EDITED = msg(
+    "config_file.local_edit_replaced", "the file was edited on this node and replaced by the cluster's version"
+)
+_NOT_STORED = msg(
+    "config_file.history_replaced",
+    "the file was replaced by the cluster's version, which may be older because it was restored or created again",
+)
+
 SaveFile = Callable[[api_pb2.SaveFileRequest], Awaitable[None]]
 CODECS = {pb.ConfigFileSpec.UTF8: "utf-8", pb.ConfigFileSpec.CP949: "cp949"}
 
@@ -62,6 +71,7 @@ class ConfigFileDriver(Driver):
         paths: ServicePaths,
         save: SaveFile,
         quarantine: Quarantine | None = None,
+        cluster_generation: int = 0,
     ) -> None:
         """Create the driver. ``save`` writes content to the store and raises ``HasysError`` on failure."""
         super().__init__(context)
@@ -70,7 +80,7 @@ class ConfigFileDriver(Driver):
         self._paths = paths
         self._save = save
         self._quarantine = quarantine
-        self._file = ManagedFile(spec.path)
+        self._file = ManagedFile(spec.path, history=f"{cluster_generation}/{resource.metadata.uid}")
         self._signature: FileSignature | None = None
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
@@ -129,7 +139,8 @@ class ConfigFileDriver(Driver):
             await to_thread.run_sync(self._file.apply_ownership, self._desired_ownership())
             await to_thread.run_sync(self._file.mark_as_written, desired)
             return ""
-        await self._write_local_file(desired, keep_backup=action is not SyncAction.WRITE)
+        backup_cause = _EDITED if action is not SyncAction.WRITE else None if snapshot.is_same_history else _NOT_STORED
+        await self._write_local_file(desired, backup_cause)
         if not reload:
             return ""
         if error := await self._run_check_command():
@@ -139,10 +150,11 @@ class ConfigFileDriver(Driver):
             return ""
         return await self._run_script(self._spec.reload, "reload") if self._spec.HasField("reload") else ""
 
-    async def _write_local_file(self, desired: bytes, *, keep_backup: bool) -> None:
-        ownership = self._desired_ownership()
+    async def _write_local_file(self, desired: bytes, backup_cause: str | None = None) -> None:
+        """Replace the file. With ``backup_cause``, its current version is kept and listed in the quarantine."""
+        ownership, keep_backup = self._desired_ownership(), backup_cause is not None
         backup = await to_thread.run_sync(lambda: self._file.write(desired, ownership, keep_backup=keep_backup))
-        if backup is not None:
+        if backup is not None and backup_cause is not None:
             self.context.record_event(
                 "ConfigFileReplaced",
                 msg(
@@ -150,21 +162,23 @@ class ConfigFileDriver(Driver):
                     "{path} was edited on this node; the edited version is saved as {backup}",
                     path=self._file.path,
                     backup=backup,
+                )
+                if backup_cause is _EDITED
+                else msg(
+                    "config_file.backed_up",
+                    "{path}: {cause}; the replaced version is saved as {backup}",
+                    path=self._file.path,
+                    cause=backup_cause,
+                    backup=backup,
                 ),
             )
-            await to_thread.run_sync(self._register_backup_in_quarantine, backup)
+            await to_thread.run_sync(self._register_backup_in_quarantine, backup, backup_cause)
 
-    def _register_backup_in_quarantine(self, backup: Path) -> None:
+    def _register_backup_in_quarantine(self, backup: Path, cause: str) -> None:
         """List the replaced file in the quarantine. The file is safe already, so a failure must not stop the group."""
         if self._quarantine is None:
             return
-        instance, cause = (
-            self.context.instance,
-            msg(
-                "config_file.local_edit_replaced",
-                "the file was edited on this node and replaced by the cluster's version",
-            ),
-        )
+        instance = self.context.instance
         try:
             self._quarantine.forget_entry_keeping_data(
                 backup
@@ -215,7 +229,7 @@ class ConfigFileDriver(Driver):
         try:
             snapshot = await self._read_file()
             if snapshot.content is None and (desired := self._desired_content()) is not None:
-                await self._write_local_file(desired, keep_backup=False)
+                await self._write_local_file(desired)
             elif snapshot.content is not None and snapshot.digest != snapshot.written_digest:
                 await self._validate_and_save_edit(snapshot.content)
         except HasysError as e:

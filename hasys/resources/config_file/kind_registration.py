@@ -17,7 +17,12 @@ async def _discard_edit(request: api_pb2.SaveFileRequest) -> None:
 CONFIG_FILE = Implementation(
     kind=config_file.KIND,
     create_driver=lambda resource, context, factory: ConfigFileDriver(
-        context, resource, factory.build_service_paths(context), factory.save_file, factory.quarantine
+        context,
+        resource,
+        factory.build_service_paths(context),
+        factory.save_file,
+        factory.quarantine,
+        factory.get_cluster_generation(),
     ),
     create_drill_driver=lambda resource, context, sandbox: ConfigFileDriver(
         context, resource, sandbox.paths, _discard_edit

@@ -23,6 +23,8 @@ from hasys.util.files import create_and_sync_file, signature, sync_directory
 
 DIGEST_XATTR = "trusted.hasys.written"
 """The extended attribute that holds the digest of the content that hasys last wrote."""
+HISTORY_XATTR = "trusted.hasys.history"
+"""The extended attribute that identifies the history of the stored object from which that content came."""
 MAX_FILE_BYTES = 64 << 10
 """The maximum size of a managed file."""
 BACKUP_SUFFIX = ".hasys-old"
@@ -85,6 +87,8 @@ class FileSnapshot:
     """The content, or None if the file does not exist."""
     written_digest: str
     """The digest of the content that hasys last wrote, or "" if it wrote none."""
+    is_same_history: bool = True
+    """Whether the stored object descends from the one that supplied that content. A restored one may not."""
 
     @property
     def digest(self) -> str:
@@ -103,7 +107,9 @@ class FileOwnership:
 class ManagedFile:
     """A managed file. Every method may block, and raises :class:`PermanentError` with a one-line message."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, history: str = "") -> None:
+        """Describe the file. ``history`` changes whenever the store may have lost versions of the content."""
+        self._history = history
         self._configured_path = Path(path)
 
     @property
@@ -124,7 +130,7 @@ class ManagedFile:
                 if not stat.S_ISREG(info.st_mode):
                     raise PermanentError(msg("config_file.not_regular_file", "{path} is not a regular file", path=path))
                 content = file.read(MAX_FILE_BYTES + 1)
-                written = _read_digest_xattr(file.fileno())
+                written, history = (_read_xattr(file.fileno(), name) for name in (DIGEST_XATTR, HISTORY_XATTR))
         except FileNotFoundError:
             return FileSnapshot(None, "")
         except OSError as e:
@@ -138,7 +144,7 @@ class ManagedFile:
                     limit=MAX_FILE_BYTES >> 10,
                 )
             )
-        return FileSnapshot(content, written)
+        return FileSnapshot(content, written, history == self._history)
 
     def write(
         self, content: bytes, ownership: FileOwnership, *, keep_backup: bool = False, rejected: bytes | None = None
@@ -155,7 +161,7 @@ class ManagedFile:
             temp_file.unlink(missing_ok=True)
             create_and_sync_file(temp_file, content)
             _copy_ownership_and_acls(temp_file, path, ownership)
-            _write_digest_xattr(temp_file, digest(content if rejected is None else rejected))
+            self._record_write(temp_file, content if rejected is None else rejected)
             temp_file.replace(path)
             sync_directory(path.parent)
         except OSError as e:
@@ -167,7 +173,11 @@ class ManagedFile:
     def mark_as_written(self, content: bytes) -> None:
         """Record ``content`` as written by hasys, provided that the file still has that content."""
         if self.read().content == content:
-            _write_digest_xattr(self.path, digest(content))
+            self._record_write(self.path, content)
+
+    def _record_write(self, path: Path, content: bytes) -> None:
+        _write_xattr(path, DIGEST_XATTR, digest(content))
+        _write_xattr(path, HISTORY_XATTR, self._history)
 
     def apply_ownership(self, ownership: FileOwnership) -> None:
         """Set the owner and mode of the file."""
@@ -177,22 +187,22 @@ class ManagedFile:
             raise PermanentError(f"{self.path}: {e.strerror}") from None
 
 
-def _read_digest_xattr(fd: int) -> str:
+def _read_xattr(fd: int, name: str) -> str:
     try:
-        return os.getxattr(fd, DIGEST_XATTR).decode("ascii", "replace")
+        return os.getxattr(fd, name).decode("ascii", "replace")
     except OSError as e:
         if e.errno in _NO_XATTR_ERRNOS:
             return ""
         raise
 
 
-def _write_digest_xattr(path: Path, value: str) -> None:
-    """Store the digest of a write. Without extended attributes, every difference counts as a user's edit.
+def _write_xattr(path: Path, name: str, value: str) -> None:
+    """Store a fact about a write. Without extended attributes, every difference counts as a user's edit.
 
     Such content is therefore always backed up.
     """
     try:
-        os.setxattr(path, DIGEST_XATTR, value.encode())
+        os.setxattr(path, name, value.encode())
     except OSError as e:
         if e.errno not in _NO_XATTR_ERRNOS:
             raise

@@ -38,6 +38,7 @@ class FakeStore:
         self.path = directory / "my.cnf"
         self.object = pb.ConfigFile(spec=pb.ConfigFileSpec(path=str(self.path)))
         self.unavailable = False
+        self.cluster_generation = 0
         self.events: list[str] = []
 
     async def save(self, request: api_pb2.SaveFileRequest) -> None:
@@ -64,7 +65,8 @@ class FakeStore:
         )
         resource = pb.ConfigFile()
         resource.CopyFrom(self.object)
-        return ConfigFileDriver(context, resource, paths, self.save, Quarantine(self.directory / "quarantine"))
+        quarantine = Quarantine(self.directory / "quarantine")
+        return ConfigFileDriver(context, resource, paths, self.save, quarantine, self.cluster_generation)
 
     async def run_driver(self, epoch: int = 1) -> ConfigFileDriver:
         """Run a new driver until it has settled, and return it."""
@@ -111,6 +113,27 @@ async def test_unedited_file_is_replaced_and_edited_file_is_backed_up(store: Fak
     assert store.events == ["ConfigFileReplaced"]
     (entry,) = Quarantine(store.directory / "quarantine").entries()
     assert (entry.location.name, entry.origin.path) == (f"my.cnf{BACKUP_SUFFIX}", str(store.path))
+
+
+@pytest.mark.parametrize("cause", ["restore", "recreation"])
+async def test_published_edit_is_backed_up_when_the_store_has_lost_it(store: FakeStore, cause: str) -> None:
+    store.set_content("old\n")
+    await store.run_driver(1)
+    store.path.write_text("new\n")
+    await store.run_driver(1)
+    assert store.object.spec.content == "new\n"
+    store.set_content("old\n")
+    if cause == "restore":
+        store.cluster_generation += 1
+    else:
+        store.object.metadata.uid = "another"
+    await store.run_driver(2)
+    assert (store.path.read_text(), store.backups()) == ("old\n", {f"my.cnf{BACKUP_SUFFIX}": "new\n"})
+    assert store.events == ["ConfigFileReplaced"]
+    assert len(Quarantine(store.directory / "quarantine").entries()) == 1
+    store.set_content("newer\n")
+    await store.run_driver(3)
+    assert len(store.backups()) == 1, "a later version of the same history needs no backup"
 
 
 async def test_edit_on_active_node_is_published_to_store(store: FakeStore) -> None:
