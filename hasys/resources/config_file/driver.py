@@ -15,6 +15,7 @@ import grp
 import logging
 import pwd
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 
 import anyio
@@ -49,6 +50,9 @@ POLL_SECONDS = 1.0
 RETRY_SECONDS = 10.0
 """The delay before another attempt to save an edit to the store."""
 
+FINAL_SAVE_SECONDS = 3.0
+"""How long a graceful stop may take to save a last edit."""
+
 _EDITED = msg(
     "config_file.local_edit_replaced", "the file was edited on this node and replaced by the cluster's version"
 )
@@ -82,6 +86,8 @@ class ConfigFileDriver(Driver):
         self._quarantine = quarantine
         self._file = ManagedFile(spec.path, history=f"{cluster_generation}/{resource.metadata.uid}")
         self._signature: FileSignature | None = None
+        self._is_watching = False
+        """Whether the file has matched the store, so that any later difference is an edit."""
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()
@@ -103,12 +109,23 @@ class ConfigFileDriver(Driver):
                 return
             message = str(e)  # The application continues with the content it has read.
         self._paths.save_record()
+        self._is_watching = True
         while True:
             self.set_state(State.RUNNING, message)
             message = await self._handle_next_edit(retry=bool(message))
 
     async def stop(self, *, force: bool) -> None:
-        """Leave the file in place, because other programs on this machine may read it."""
+        """Leave the file in place, because other programs on this machine may read it.
+
+        A graceful stop first saves an edit that no check has seen yet, so that the next node gets it. If that fails,
+        the edit stays in the file, and is backed up when hasys next replaces it.
+        """
+        if self._is_watching and not force:
+            with anyio.move_on_after(FINAL_SAVE_SECONDS), suppress(HasysError):
+                snapshot = await self._read_file()
+                if snapshot.content is not None and snapshot.digest != snapshot.written_digest:
+                    await self._validate_and_save_edit(snapshot.content)
+        self._is_watching = False
         self._paths.delete_record()
 
     # ------------------------------------------------------------ synchronization with the store

@@ -150,6 +150,16 @@ async def test_edit_on_active_node_is_published_to_store(store: FakeStore) -> No
     assert (store.path.read_text(), store.backups()) == ("b\n", {})
 
 
+@pytest.mark.parametrize(("force", "stored"), [(False, "b\n"), (True, "a\n")])
+async def test_edit_just_before_a_graceful_stop_is_published(store: FakeStore, force: bool, stored: str) -> None:
+    store.set_content("a\n")
+    driver = await store.run_driver()
+    (store.directory / "new").write_text("b\n")
+    (store.directory / "new").replace(store.path)
+    await driver.stop(force=force)
+    assert (store.object.spec.content, store.path.read_text()) == (stored, "b\n")
+
+
 async def test_unpublished_edit_is_published_by_next_agent(store: FakeStore) -> None:
     store.set_content("a\n")
     await store.run_driver()
