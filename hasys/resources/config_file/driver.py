@@ -27,6 +27,7 @@ from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.service_interface import ServicePaths, build_command
+from hasys.resources.config_file.content_encoding import to_file_bytes, to_stored_text
 from hasys.resources.config_file.managed_file import (
     FileOwnership,
     FileSignature,
@@ -34,7 +35,6 @@ from hasys.resources.config_file.managed_file import (
     ManagedFile,
     SyncAction,
     choose_sync_action,
-    decode_losslessly,
     digest,
 )
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
@@ -62,7 +62,6 @@ _NOT_STORED = msg(
 )
 
 SaveFile = Callable[[api_pb2.SaveFileRequest], Awaitable[None]]
-CODECS = {pb.ConfigFileSpec.UTF8: "utf-8", pb.ConfigFileSpec.CP949: "cp949"}
 
 
 class ConfigFileDriver(Driver):
@@ -221,8 +220,7 @@ class ConfigFileDriver(Driver):
 
     async def _save_to_store(self, content: bytes) -> None:
         """Save ``content`` to the store. Raise ``HasysError`` on failure."""
-        text, codec = decode_losslessly(str(self._file.path), content)
-        encoding = next(encoding for encoding, name in CODECS.items() if name == codec)
+        text, encoding = to_stored_text(str(self._file.path), content)
         instance = self.context.instance
         await self._save(
             api_pb2.SaveFileRequest(
@@ -271,7 +269,7 @@ class ConfigFileDriver(Driver):
         return await to_thread.run_sync(self._file.read_stat_signature)
 
     def _desired_content(self) -> bytes | None:
-        return self._spec.content.encode(CODECS[self._spec.encoding]) if self._spec.content else None
+        return to_file_bytes(self._spec.content, self._spec.encoding) if self._spec.content else None
 
     def _desired_ownership(self) -> FileOwnership:
         """Return the owner and mode from the spec. Raise :class:`PermanentError` for an unknown user or group."""

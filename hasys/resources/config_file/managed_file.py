@@ -16,8 +16,6 @@ from enum import Enum
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
-from hasys.model.text_file_decoding import decode
 from hasys.resources.driver import PermanentError
 from hasys.util.files import create_and_sync_file, signature, sync_directory
 
@@ -62,21 +60,6 @@ def choose_sync_action(current: str, written: str, desired: str) -> SyncAction:
 
 def digest(content: bytes) -> str:
     return hashlib.sha256(content).hexdigest()
-
-
-def decode_losslessly(name: str, content: bytes) -> tuple[str, str]:
-    """Return the text and a codec that encodes it back to the same bytes. Raise :class:`Refused` if there is none."""
-    if not content:
-        raise Refused(msg("config_file.empty", "{name} is empty", name=name))
-    with suppress(UnicodeDecodeError):
-        return content.decode("utf-8"), "utf-8"
-    decode(name, content)  # Raises a specific error if the encoding is neither.
-    with suppress(UnicodeDecodeError):
-        if (text := content.decode("cp949")).encode("cp949") == content:
-            return text, "cp949"
-    raise Refused(
-        msg("config_file.encoding_not_lossless", "{name} cannot be decoded without loss; save it as UTF-8", name=name)
-    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +122,8 @@ class ManagedFile:
             raise PermanentError(
                 msg(
                     "config_file.file_too_large",
-                    "{path} exceeds the limit of {limit} KiB for a configuration file",
+                    "{path} exceeds the limit of {limit} KiB for a configuration file; keep it in a replicated "
+                    "directory instead",
                     path=path,
                     limit=MAX_FILE_BYTES >> 10,
                 )

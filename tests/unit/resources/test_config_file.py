@@ -18,8 +18,9 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
 from hasys.resources.application.script_runner import ScriptResult
 from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.config_file.content_encoding import MAX_BINARY_BYTES
 from hasys.resources.config_file.driver import ConfigFileDriver
-from hasys.resources.config_file.managed_file import BACKUP_SUFFIX, SyncAction, choose_sync_action
+from hasys.resources.config_file.managed_file import BACKUP_SUFFIX, MAX_FILE_BYTES, SyncAction, choose_sync_action
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
@@ -193,6 +194,31 @@ async def test_cp949_file_with_crlf_round_trips_unchanged(store: FakeStore) -> N
     store.path.unlink()
     await store.run_driver(2)
     assert store.path.read_bytes() == original
+
+
+@pytest.mark.parametrize("original", [bytes(range(256)) * 192, b"key\0", "# caf\xe9\n".encode("latin-1")], ids=len)
+async def test_binary_file_round_trips_unchanged(store: FakeStore, original: bytes) -> None:
+    store.path.write_bytes(original)
+    await store.run_driver()
+    assert store.object.spec.encoding == pb.ConfigFileSpec.Base64
+    assert len(store.object.spec.content) <= MAX_FILE_BYTES
+    store.path.unlink()
+    await store.run_driver(2)
+    assert store.path.read_bytes() == original
+
+
+@pytest.mark.parametrize(
+    ("byte", "size", "code"),
+    [(b"\0", MAX_BINARY_BYTES, "config_file.binary_too_large"), (b"x", MAX_FILE_BYTES, "config_file.file_too_large")],
+)
+async def test_file_above_the_limit_is_refused_and_left_alone(
+    store: FakeStore, byte: bytes, size: int, code: str
+) -> None:
+    store.path.write_bytes(byte * (size + 1))
+    driver = await store.run_driver()
+    assert driver.condition.state is State.FAILED
+    assert has_message(driver.condition.message, code)
+    assert store.path.read_bytes() == byte * (size + 1)
 
 
 async def test_file_mode_is_preserved_unless_specified(store: FakeStore) -> None:

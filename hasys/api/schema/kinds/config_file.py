@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import base64
+from collections.abc import Iterator
+
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
@@ -9,11 +12,26 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def _required_cluster_level(file: pb.ConfigFile) -> tuple[str, int] | None:
+    if file.spec.encoding == pb.ConfigFileSpec.Base64:
+        return msg("feature.binary_config_file", "a binary ConfigFile"), cluster_level.ROUTINE_OPERATIONS
     return (
         (msg("feature.config_file_check", "checking a ConfigFile"), cluster_level.CONFIG_FILE_CHECKS)
         if file.spec.HasField("check")
         else None
     )
+
+
+def _check_spec(file: pb.ConfigFile) -> Iterator[tuple[str, str]]:
+    if file.spec.encoding == pb.ConfigFileSpec.Base64 and file.spec.content:
+        try:
+            is_valid = bool(base64.b64decode("".join(file.spec.content.split()), validate=True))
+        except ValueError:
+            is_valid = False
+        if not is_valid:
+            yield (
+                "spec.content",
+                msg("config_file.invalid_base64", "is not valid Base64: use the output of 'base64 FILE'"),
+            )
 
 
 KIND = ResourceKind[pb.ConfigFile](
@@ -24,6 +42,7 @@ KIND = ResourceKind[pb.ConfigFile](
     message=pb.ConfigFile,
     level=9,
     feature_level=_required_cluster_level,
+    check_spec=_check_spec,
     check_in_state=lambda ref, file, state: state.check_no_conflicting_claims(ref, file),
     farm_obstacle=msg("validation.farm_config_file", "the file could differ between nodes"),
     claims=lambda file: {"path": file.spec.path},

@@ -1,0 +1,34 @@
+"""Tests for the validation of a ConfigFile's binary content."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from hasys.api.schema.kinds.config_file import KIND
+from hasys.api.server.config_file_edits import with_edited_content
+from hasys.model.cluster_level import ROUTINE_OPERATIONS
+from hasys.model.errors import Refused
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import pattern
+
+
+@pytest.mark.parametrize(
+    ("content", "is_valid"), [("AAEC\nAw==\n", True), ("", True), ("AAE", False), ("키", False), ("\n", False)]
+)
+def test_binary_content_must_be_base64(content: str, is_valid: bool) -> None:
+    file = pb.ConfigFile(spec=pb.ConfigFileSpec(content=content, encoding=pb.ConfigFileSpec.Base64))
+    assert [field for field, _ in KIND.check_spec(file)] == ([] if is_valid else ["spec.content"])
+
+
+def test_binary_edit_is_stored_only_once_every_member_can_read_it() -> None:
+    objects = {"ConfigFile": pb.Object(config_file=pb.ConfigFile()), "Group": pb.Object(group=pb.Group())}
+    machine: Any = SimpleNamespace(get=lambda ref: objects[ref.kind], cluster_level=ROUTINE_OPERATIONS - 1)
+    request = api_pb2.SaveFileRequest(content="AA==", encoding=pb.ConfigFileSpec.Base64)
+    with pytest.raises(Refused, match=pattern("cluster_level.unsupported")):
+        with_edited_content(request, machine)
+    machine.cluster_level = ROUTINE_OPERATIONS
+    assert with_edited_content(request, machine).config_file.spec.content == "AA=="
