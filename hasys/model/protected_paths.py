@@ -6,6 +6,7 @@ except those that the machine itself or hasys depends on.
 
 from __future__ import annotations
 
+from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from hasys.model.coded_messages import msg
@@ -67,6 +68,19 @@ _SHARED_DIRECTORIES = frozenset({
 
 _APPLICATION_TREES = ("/usr/lib/cgi-bin",)
 """These directories lie in a protected tree, but belong to an application."""
+
+_MACHINE_FILES = """/boot /etc/hasys /usr/lib/hasys /var/lib/hasys /var/lib/hasys-witness /root/.config/hasys
+    /etc/hostname /etc/machine-id /etc/fstab /etc/crypttab /etc/passwd /etc/shadow /etc/group /etc/gshadow
+    /etc/ssh/ssh_host_* /etc/network /etc/netplan /etc/NetworkManager /etc/sysconfig/network-scripts
+    /etc/iscsi/initiatorname.iscsi /var/lib/dpkg /var/lib/rpm"""
+"""Patterns for the files, and directories of files, that must differ between machines."""
+
+
+def check_replicable_file(path: str) -> str:
+    """Return why the file at a normalized absolute path must not be replicated, or an empty string if it is safe."""
+    if any(fnmatchcase(f"{path}/", f"{pattern}/*") for pattern in _MACHINE_FILES.split()):
+        return msg("protected_path.machine_file", "{path} cannot be replicated: each machine needs its own", path=path)
+    return ""
 
 
 def is_within(path: str, directory: str) -> bool:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import shlex
 from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +24,8 @@ apiVersion: hasys/v1
 kind: Group
 metadata: {{name: {group}}}
 spec: {{nodes: [{priorities}]}}
+"""
+_DIRECTORY_MANIFEST = """\
 ---
 apiVersion: hasys/v1
 kind: ReplicatedDirectory
@@ -33,12 +37,19 @@ spec:
 _BOTH_MAY_WRITE = """\
   bothMayWrite: true       # both servers write while their link is down; one side's files are then quarantined
 """
+_FILE_MANIFEST = """\
+---
+apiVersion: hasys/v1
+kind: ConfigFile
+metadata: {{name: {name}, group: {group}}}
+spec: {{path: {path}, {ownership}}}
+"""
 _UNIT_MANIFEST = """\
 ---
 apiVersion: hasys/v1
 kind: SystemdUnit
 metadata: {{name: {group}-service, group: {group}}}
-spec: {{unit: {unit}, after: [{group}-data]}}
+spec: {{unit: {unit}, after: [{after}]}}
 """
 _ADDRESS_MANIFEST = """\
 ---
@@ -49,19 +60,42 @@ spec: {{address: {address}, after: [{last}]{only}}}
 """
 
 
-async def check_directory_nodes(cluster: Client, nodes: Sequence[str], path: str, unit: str) -> None:
-    """Raise :class:`Refused` unless every node has the directory, and the systemd unit if one is given.
+@dataclass(frozen=True, slots=True)
+class SingleFile:
+    """A file that is replicated without its directory."""
 
-    The first node is the one that has the data.
+    path: str
+    owner: str
+    group: str
+    mode: int
+
+
+async def check_directory_nodes(
+    cluster: Client, nodes: Sequence[str], path: str, unit: str, files: Sequence[SingleFile] = ()
+) -> None:
+    """Raise :class:`Refused` unless every node has the directory and the systemd unit, and can store the files.
+
+    The first node is the one that has the data. ``path`` and ``unit`` may be empty.
     """
-    local_node, quoted = nodes[0], shlex.quote(path)
-    message = msg(
-        "new_service.directory_missing",
-        "directory {path} does not exist; create it with the same owner as on {node}",
-        path=path,
-        node=local_node,
-    )
-    requirements = {f"test -d {quoted} -a ! -L {quoted}": message}
+    local_node, requirements = nodes[0], {}
+    for directory in filter(None, (path, *(os.path.dirname(file.path) for file in files))):
+        quoted = shlex.quote(directory)
+        requirements[f"test -d {quoted} -a ! -L {quoted}"] = msg(
+            "new_service.directory_missing",
+            "directory {path} does not exist; create it with the same owner as on {node}",
+            path=directory,
+            node=local_node,
+        )
+    for file in files:
+        commands = (f"getent passwd {shlex.quote(file.owner)}", f"getent group {shlex.quote(file.group)}")
+        message = msg(
+            "new_service.file_owner_missing",
+            "the owner of {path}, {owner}, does not exist; create it as on {node}",
+            path=file.path,
+            owner=f"{file.owner}:{file.group}",
+            node=local_node,
+        )
+        requirements |= dict.fromkeys(commands, message)
     if unit:
         requirements[f"systemctl cat {unit}"] = msg(
             "new_service.unit_missing",
@@ -86,24 +120,34 @@ def render_manifest(
     addresses: GroupAddresses | None,
     *,
     both_may_write: bool = False,
+    exclude: Sequence[str] = (),
+    files: Sequence[SingleFile] = (),
 ) -> str:
     """Return the manifest of the directory's group.
 
     ``both_may_write`` lets both of two nodes write while they cannot reach each other. ``addresses`` holds the client
-    addresses, if any.
+    addresses, if any. ``path`` is empty if the group has only single files.
     """
     yaml_path = json.dumps(path, ensure_ascii=False) if {":", "#"} & set(path) else path
     text = _MANIFEST.format(
         file=file,
-        path=yaml_path,
+        path=yaml_path or files[0].path,
         group=group,
         nodes=" and ".join(nodes),
         priorities=format_nodes_with_priorities(nodes),
-        first=nodes[0],
     )
-    text += _BOTH_MAY_WRITE if both_may_write else ""
-    text += _UNIT_MANIFEST.format(group=group, unit=unit) if unit else ""
-    last_resource = f"{group}-service" if unit else f"{group}-data"
+    resources = []
+    if path:
+        resources.append(f"{group}-data")
+        text += _DIRECTORY_MANIFEST.format(path=yaml_path, group=group, first=nodes[0])
+        text += f"  exclude: {json.dumps(list(exclude), ensure_ascii=False)}\n" if exclude else ""
+        text += _BOTH_MAY_WRITE if both_may_write else ""
+    for number, single in enumerate(files, 1):
+        resources.append(f"{group}-file{number}")
+        ownership = f'owner: "{single.owner}", group: "{single.group}", mode: "{single.mode:04o}"'
+        text += _FILE_MANIFEST.format(name=resources[-1], group=group, path=single.path, ownership=ownership)
+    text += _UNIT_MANIFEST.format(group=group, unit=unit, after=", ".join(resources)) if unit else ""
+    last_resource = f"{group}-service" if unit else ", ".join(resources)
     if addresses is None:
         return text
     text += _ADDRESS_MANIFEST.format(

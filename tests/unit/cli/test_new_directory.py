@@ -5,11 +5,12 @@ from __future__ import annotations
 from ipaddress import ip_interface
 from pathlib import Path
 
+import click
 import pytest
 
 from hasys.api.schema.manifest import load
 from hasys.cli.commands.new import directory
-from hasys.model.errors import Refused
+from hasys.model.errors import HasysError, Refused
 from hasys.workflows.new_services.directory import render_manifest
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, resolve_addresses
 from tests.proofs import proves
@@ -31,6 +32,57 @@ def test_trailing_slash_relative_path_and_symlink_resolve_to_directory(
     directory.prepare(typed, "", None, "data", tmp_path / "data.yaml")
     assert f"path: {tmp_path.resolve()}/data\n" in (tmp_path / "data.yaml").read_text()
     assert has_message(capsys.readouterr().out, "cli_new.symbolic_link") == (typed == "link")
+
+
+@pytest.fixture
+def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the directory of a fake server, which has the directory ``data`` and the private file ``app.conf``."""
+    (tmp_path / "data").mkdir()
+    (tmp_path / "app.conf").write_text("password = 1\n")
+    (tmp_path / "app.conf").chmod(0o640)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(directory, "local_node_name", lambda: "n1")
+    monkeypatch.setattr(directory, "run_with_client", lambda action: ["n1", "n2"])
+    monkeypatch.setattr(directory, "check_persistent_file", lambda path: "")  # Temporary directories are volatile.
+    return tmp_path.resolve()
+
+
+@pytest.mark.parametrize("path", ["data", "app.conf"])
+def test_single_file_gets_a_config_file_with_its_permissions_before_the_service(
+    server: Path, path: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    exclude = ["*.pid", "임시"] if path == "data" else []
+    directory.prepare(path, "app.service", None, "app", server / "app.yaml", (), exclude, ["app.conf"])
+    text = (server / "app.yaml").read_text().replace(str(server), "/srv")
+    _, *directories, file, unit = load([("f", text)]).objects
+    assert [list(obj.replicated_directory.spec.exclude) for obj in directories] == ([exclude] if exclude else [])
+    spec = file.config_file.spec
+    assert (spec.path, spec.owner, spec.mode) == ("/srv/app.conf", (server / "app.conf").owner(), "0640")
+    assert unit.systemd_unit.spec.after == ["app-data", "app-file1"][-1 - len(directories) :]
+    assert has_message(capsys.readouterr().out, "cli_new.private_file")
+
+
+@pytest.mark.parametrize(
+    ("file", "code"),
+    [
+        ("/etc/passwd", "protected_path.machine_file"),
+        ("/etc/ssh/ssh_host_rsa_key", "protected_path.machine_file"),
+        ("link", "protected_path.machine_file"),
+        ("none", "cli_new.file_missing"),
+        ("data/x", "cli_new.file_in_directory"),
+        ("large", "config_file.file_too_large"),
+        ("empty", "config_file.empty"),
+    ],
+)
+def test_file_that_cannot_be_replicated_is_refused_before_a_manifest_is_written(
+    server: Path, file: str, code: str
+) -> None:
+    (server / "link").symlink_to("/etc/shadow")
+    (server / "large").write_bytes(b"x" * 100_000)
+    (server / "empty").touch()
+    with pytest.raises((click.UsageError, HasysError), match=pattern(code)):
+        directory.prepare("data", "", None, "app", server / "app.yaml", file_paths=[file])
+    assert not (server / "app.yaml").exists()
 
 
 def test_manifest_suggests_address_and_dns_name_for_remote_site() -> None:

@@ -160,18 +160,38 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
 )
 @click.option("--address", metavar="ADDR/PREFIX", help="Virtual IP address that the service's clients connect to.")
 @site_address_option
+@click.option(
+    "--exclude",
+    multiple=True,
+    metavar="PATTERN",
+    help="A subdirectory, file or pattern that stays local to each server, such as cache or '*.pid'. Can be repeated.",
+)
+@click.option(
+    "--file",
+    "files",
+    multiple=True,
+    metavar="FILE",
+    help="A file outside PATH to replicate as well, of at most 64 KiB. Can be repeated.",
+)
 @click.option("--group", default="data", show_default=True, metavar="NAME", help="Name of the group.")
 @click.option(
     "--out", type=click.Path(path_type=Path), metavar="FILE", help="Manifest file to write. Default: GROUP.yaml."
 )
 @context_option
 def new_directory(
-    path: str, unit: str, address: str | None, elsewhere: Sequence[str], group: str, out: Path | None
+    path: str,
+    unit: str,
+    address: str | None,
+    elsewhere: Sequence[str],
+    exclude: Sequence[str],
+    files: Sequence[str],
+    group: str,
+    out: Path | None,
 ) -> None:
     """Set up a directory that is replicated to every server.
 
     Run this command as root on the server that has the files to keep. The command writes a manifest; nothing changes
-    until you apply it.
+    until you apply it. PATH may also be a single file.
 
     The recommended way to protect a service is 'hasys protect'. Use this command for a directory without a
     service, or for a manifest that you maintain.
@@ -190,4 +210,6 @@ def new_directory(
         raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --out", path=file))
     if elsewhere and not address:
         raise click.UsageError(msg("cli_new.site_address_needs_address", "--site-address requires --address"))
-    directories.prepare(path, unit, parse_virtual_address(address) if address else None, group, file, elsewhere)
+    directories.prepare(
+        path, unit, parse_virtual_address(address) if address else None, group, file, elsewhere, exclude, files
+    )
