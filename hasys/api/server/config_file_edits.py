@@ -39,7 +39,12 @@ def with_edited_content(request: api_pb2.SaveFileRequest, machine: ClusterStateM
             )
         )
     assignment = group.group.status.assignment
-    if (assignment.node, assignment.epoch) != (request.node, request.epoch):
+    holders = [(assignment.node, assignment.epoch)]
+    if not assignment.revoked:
+        # The previous holder saves a last edit while it stops. The next holder starts with that content, because its
+        # permit names the version of the group's resources.
+        holders.append((assignment.previous_node, assignment.previous_epoch))
+    if (request.node, request.epoch) not in holders:
         raise Refused(
             msg(
                 "api.file_from_unassigned_node",

@@ -1,4 +1,4 @@
-"""Tests for the validation of a ConfigFile's binary content."""
+"""Tests for the edits and the binary content that the store accepts for a ConfigFile."""
 
 from __future__ import annotations
 
@@ -32,3 +32,21 @@ def test_binary_edit_is_stored_only_once_every_member_can_read_it() -> None:
         with_edited_content(request, machine)
     machine.cluster_level = ROUTINE_OPERATIONS
     assert with_edited_content(request, machine).config_file.spec.content == "AA=="
+
+
+def test_edit_is_accepted_from_the_previous_holder_only_while_it_may_stop_gracefully() -> None:
+    objects = {"ConfigFile": pb.Object(config_file=pb.ConfigFile()), "Group": pb.Object(group=pb.Group())}
+    machine: Any = SimpleNamespace(get=lambda ref: objects[ref.kind])
+    assignment = objects["Group"].group.status.assignment
+    assignment.CopyFrom(pb.Assignment(node="n2", epoch=5, previous_node="n1", previous_epoch=4))
+
+    def save(node: str, epoch: int) -> str:
+        request = api_pb2.SaveFileRequest(node=node, epoch=epoch, content=node)
+        return with_edited_content(request, machine).config_file.spec.content
+
+    assert (save("n1", 4), save("n2", 5)) == ("n1", "n2")
+    with pytest.raises(Refused, match=pattern("api.file_from_unassigned_node")):
+        save("n1", 3)
+    assignment.revoked = True
+    with pytest.raises(Refused, match=pattern("api.file_from_unassigned_node")):
+        save("n1", 4)
