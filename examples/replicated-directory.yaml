@@ -10,6 +10,7 @@ metadata: {name: orders-data, group: orders}
 spec:
   path: /var/lib/mysql
   firstCopy: n1                # This node's files are used at the first start and copied to the others.
+  exclude: ["*.pid"]           # These files stay local to each server.
   joinLimit: 200MB/s           # Leaves bandwidth for clients during a resync.
 ---
 # Keeps the configuration identical on both servers. An edit on the Active reaches the other server automatically.

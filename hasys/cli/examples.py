@@ -37,7 +37,10 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys new postgresql --address 192.0.2.120/24 --disk /dev/sdb",
     ],
     "new mariadb": ["hasys new mariadb --volume data --address 192.0.2.130/24"],
-    "new directory": ["hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24"],
+    "new directory": [
+        "hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24",
+        "hasys new directory /usr/local/app --exclude '*.pid' --file /etc/app.conf",
+    ],
     "apply": ["hasys apply -f web.yaml --dry-run", "hasys apply -f web.yaml --wait"],
     "edit": ["hasys edit group web", "hasys edit app/web-app"],
     "delete": ["hasys delete group web --dry-run", "hasys delete monitor page -g web"],

@@ -2977,12 +2977,14 @@ class ConfigFileSpec(_message.Message):
         DESCRIPTOR: _descriptor.EnumDescriptor
         UTF8: ConfigFileSpec._Encoding.ValueType  # 0
         CP949: ConfigFileSpec._Encoding.ValueType  # 1
+        Base64: ConfigFileSpec._Encoding.ValueType  # 2
 
     class Encoding(_Encoding, metaclass=_EncodingEnumTypeWrapper):
-        """Selects the encoding of the file on disk. `content` is always UTF-8."""
+        """Selects the encoding of the file on disk. `content` is always UTF-8. With Base64, it holds the bytes of a binary file."""
 
     UTF8: ConfigFileSpec.Encoding.ValueType  # 0
     CP949: ConfigFileSpec.Encoding.ValueType  # 1
+    Base64: ConfigFileSpec.Encoding.ValueType  # 2
 
     PATH_FIELD_NUMBER: _builtins.int
     CONTENT_FIELD_NUMBER: _builtins.int

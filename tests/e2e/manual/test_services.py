@@ -8,7 +8,7 @@ from tests.e2e.manual.servers import Servers
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-DATA_DIRECTORIES = ("/var/lib", "/var/www", "/srv/myapp")
+DATA_DIRECTORIES = ("/var/lib", "/var/www", "/srv/myapp", "/etc/mysql", "/usr/local")
 EXISTING_DATA = """
 create database shop; create table shop.orders (item varchar(20)); insert into shop.orders values ('keyboard');
 create user app identified by 'secret'; grant all on shop.* to app
@@ -26,6 +26,11 @@ apiVersion: hasys/v1
 kind: ReplicatedDirectory
 metadata: {name: uploads, group: data}
 spec: {path: /var/lib/uploads}
+---
+apiVersion: hasys/v1
+kind: ReplicatedDirectory
+metadata: {name: data-config, group: data}
+spec: {path: /etc/mysql, exclude: [debian.cnf]}
 """
 
 
@@ -126,9 +131,25 @@ def test_directories(servers: Servers, page: Reader) -> None:
         f"mkdir /var/lib/uploads && echo scan >/var/lib/uploads/a && echo '{SECOND_DIRECTORY}' >>data.yaml"
     )
     servers["n2"].run("mkdir /var/lib/uploads && echo other >/var/lib/uploads/a")
+    servers["n1"].run("sed -i 's/after: .data-data/&, data-config/' data.yaml")
+    servers["n2"].run("echo '# of n2' >>/etc/mysql/debian.cnf")
     page.run_through("hasys start")
     servers.wait_redundant("data")
     assert servers.wait_success("n2", "grep scan /var/lib/uploads/a").strip() == "scan"
+    servers["n1"].run("cd /etc/mysql && sed -i '$a # edited' debian.cnf mariadb.conf.d/90-shop.cnf")
+    servers["n2"].run("cd /etc/mysql && grep edited mariadb.conf.d/90-shop.cnf && tail -1 debian.cnf | grep 'of n2'")
+    servers["n2"].run("sed -i 1d /etc/mysql/mariadb.cnf 2>&1 | grep 'Read-only file system'")
+
+    for name in ("n1", "n2"):
+        servers[name].run("mkdir /usr/local/app")
+    servers["n1"].run("cd /usr/local/app && mkdir log && touch data app.pid log/today")
+    servers["n1"].run("echo 'port = 1' >/etc/app.conf && chmod 600 /etc/app.conf")
+    page.run_through("app.yaml")
+    servers.wait_redundant("app")
+    servers["n1"].run("sed -i s/1/2/ /etc/app.conf && hasys switchover app --to n2")
+    assert servers["n2"].run("cd /usr/local/app && find *").output.split() == ["data", "log"]
+    assert servers["n2"].run("stat -c %a /etc/app.conf && cat /etc/app.conf").output.splitlines() == ["600", "port = 2"]
+    servers["n1"].run("hasys delete group app")
 
     leave_only_outdated_replica(servers, "data", "n1", "n2", _sql(address, "insert into orders values ('lost')"))
     run_inline(servers, "n2", "hasys status")
