@@ -1,0 +1,57 @@
+"""Remove the ``.hasys`` directories of a replica whose group has been deleted.
+
+Nothing hides them any more, and they can disturb the service. MariaDB, for example, lists every subdirectory as a
+database, and then fails to dump all databases.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from hasys.directories.storage.local_replica import marker_file
+from hasys.directories.storage.metadata_file import METADATA_DIR
+from hasys.directories.storage.resync_backups import remove_tree
+from hasys.directories.storage.standby_read_only_mount import is_write_protected
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.util.files import sync_directory
+from hasys.util.quarantine import Origin, Quarantine
+
+_DATA_PREFIXES = ("kept-", "aside")
+"""The entries that hold the user's files: the backups of resyncs, and the files that an unfinished resync displaced."""
+_REASON = msg(
+    "directory_replica.quarantine_reason", "a resync replaced files that hasys could not prove to exist on another node"
+)
+
+
+def remove_metadata(data_dir: Path, group: str, paths: Sequence[str]) -> None:
+    """Make ``paths`` directories that were never replicated. The call can be repeated after an interruption.
+
+    Quarantined files move to ``PATH.quarantine``. Raises ``Refused`` or ``OSError``.
+    """
+    if path := next(filter(is_write_protected, paths), ""):
+        raise Refused(msg("unprotect.not_released", "the agent has not released {name}; see 'hasys logs'", name=path))
+    quarantine = Quarantine(data_dir / "quarantine")
+    directories = [Path(path, METADATA_DIR) for path in paths]
+    directories = [directory for directory in directories if directory.is_dir() and not directory.is_symlink()]
+    for directory in directories:  # All moves come first, so that a lack of space leaves the metadata intact.
+        _move_quarantined_files(directory, group, quarantine)
+    for directory in directories:
+        (directory / "notes").unlink(missing_ok=True)  # Without it, no worker trusts what a crash leaves of the rest.
+        remove_tree(str(directory))
+        sync_directory(directory.parent)
+    marker = marker_file(data_dir, group)
+    if marker.exists():  # A later group of this name would otherwise wait for a disk with the replica.
+        marker.unlink()
+        sync_directory(marker.parent)
+
+
+def _move_quarantined_files(metadata_dir: Path, group: str, quarantine: Quarantine) -> None:
+    root = metadata_dir.parent
+    origins = {entry.location: entry.origin for entry in quarantine.entries()}
+    unlisted = Origin("ReplicatedDirectory", group, root.name, str(root), _REASON)
+    for backup in sorted(entry for entry in metadata_dir.iterdir() if entry.name.startswith(_DATA_PREFIXES)):
+        if files := {file.name: file for file in backup.iterdir()}:
+            quarantine.move(origins.get(backup, unlisted), files, root.with_name(f"{root.name}.quarantine"))
+        quarantine.forget_entry_keeping_data(backup)
