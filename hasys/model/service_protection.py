@@ -56,6 +56,9 @@ class Prerequisites:
     identical_files: Mapping[str, str] = field(default_factory=dict)
     """The fingerprint of each file that must be the same on every node."""
     existing_paths: tuple[str, ...] = ()
+    directories: tuple[str, ...] = ()
+    """The directories that will be replicated, in which no other program may write outside the ``excluded`` paths."""
+    excluded: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

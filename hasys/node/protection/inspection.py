@@ -26,7 +26,6 @@ from hasys.node.protection.packages import PackageDatabase, open_package_databas
 from hasys.node.protection.path_selection import PathEvidence, PathSelection, PathSelector, find_paths, is_within
 from hasys.node.protection.prerequisites import fingerprint
 from hasys.node.protection.programs import query, show_unit
-from hasys.resources.application.cgroup import find_mount
 from hasys.resources.config_file.managed_file import MAX_FILE_BYTES
 from hasys.resources.systemd_unit.systemctl import UnitStatus
 
@@ -73,9 +72,9 @@ def find_running_unit(status: UnitStatus) -> UnitStatus:
     A unit such as postgresql.service has no process, and only stands for the instances that do.
     """
     unit = status["Id"]
-    if status.is_active and _list_processes(status):
+    if status.is_active and processes.list_unit_processes(status):
         return status
-    parts = [part for part in map(show_unit, status.get_list("ConsistsOf")) if _list_processes(part)]
+    parts = [part for part in map(show_unit, status.get_list("ConsistsOf")) if processes.list_unit_processes(part)]
     if len(parts) > 1:
         raise Refused(
             msg(
@@ -97,11 +96,6 @@ def find_running_unit(status: UnitStatus) -> UnitStatus:
     return parts[0]
 
 
-def _list_processes(status: UnitStatus) -> list[int]:
-    cgroup = status["ControlGroup"].lstrip("/")
-    return processes.list_cgroup_processes(find_mount() / cgroup) if cgroup else []
-
-
 def inspect_service(
     status: UnitStatus, node: str, added: Collection[str] = (), skipped: Collection[str] = ()
 ) -> ServiceProfile:
@@ -110,7 +104,7 @@ def inspect_service(
     ``added`` and ``skipped`` are the user's corrections to the paths.
     """
     unit, packages = status["Id"], open_package_database()
-    facts = processes.inspect_processes(_list_processes(status))
+    facts = processes.inspect_processes(processes.list_unit_processes(status))
     users = _find_users(facts.uids)
     own_packages = _find_own_packages(status, facts.executables, packages)
     selection = _select_paths(status, facts, users, own_packages, packages, added, skipped)
@@ -126,12 +120,16 @@ def inspect_service(
         source=node,
         unit=unit,
         packages={name: packages.version(name) for name in sorted(own_packages)},
-        libraries=tuple(sorted(packages.owners(loaded | selection.dependencies) - own_packages)),
+        libraries=tuple(
+            sorted(packages.owners(filter(os.path.isfile, loaded | selection.dependencies)) - own_packages)
+        ),
         users=_find_users(uids | facts.uids) if status["DynamicUser"] != "yes" else (),
         groups=_find_groups(gids | facts.gids) if status["DynamicUser"] != "yes" else (),
         identical_files={
             path: fingerprint(path) for path in (*_list_custom_unit_files((status, *sockets), packages), *local_files)
         },
+        directories=tuple(sorted(selection.directories)),
+        excluded=tuple(sorted(selection.excluded)),
         existing_paths=tuple(sorted(filter(os.path.exists, selection.dependencies | (loaded & facts.executables)))),
     )
     warnings += (
@@ -145,6 +143,7 @@ def inspect_service(
     hosts = [socket.gethostname().partition(".")[0], *(text.partition("/")[0] for text in list_local_addresses())]
     found = (
         *obstacles.check_listeners(unit, listeners, selection.settings),
+        *obstacles.check_other_writers(selection.directories, selection.excluded, status),
         *obstacles.check_host_name(unit, contents, hosts),
     )
     return ServiceProfile(

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import islice
 
 from hasys.model.coded_messages import msg
 from hasys.model.service_protection import Listener
+from hasys.node.protection.path_selection import is_within
+from hasys.node.protection.processes import list_unit_processes, list_written_files
+from hasys.resources.systemd_unit.systemctl import UnitStatus
 
 MAX_LOCATIONS = 3
 """The number of configuration lines that a message names."""
@@ -46,6 +49,24 @@ def _find_settings(settings: Iterable[tuple[str, str]], hosts: Iterable[str]) ->
     pattern = re.compile(rf"(?<![\w.])({'|'.join(map(re.escape, hosts))})(?![\w.])")
     found = (location for location, line in settings if pattern.search(line) and _LISTEN_SETTING.search(line))
     return list(islice(dict.fromkeys(found), MAX_LOCATIONS))
+
+
+def check_other_writers(directories: Collection[str], excluded: Collection[str], unit: UnitStatus) -> Iterator[str]:
+    """Yield an obstacle if a program outside the unit writes in a directory that is to be replicated.
+
+    On the Active its writes would bypass the replication, and on a Standby its files would be replaced.
+    """
+    for program, path in list_written_files(list_unit_processes(unit)):
+        if is_within(path, directories) and not is_within(path, excluded):
+            yield msg(
+                "protect.other_writer",
+                "{program} is not part of {unit} but writes to {path}; stop that program, or add --skip with the "
+                "directory that it uses",
+                program=program,
+                unit=unit["Id"],
+                path=path,
+            )
+            return
 
 
 def check_host_name(unit: str, paths: Iterable[str], hosts: Iterable[str]) -> Iterator[str]:

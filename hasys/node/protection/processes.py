@@ -6,7 +6,7 @@ import os
 import socket
 import stat
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from ipaddress import IPv6Address, ip_address
@@ -14,6 +14,8 @@ from pathlib import Path
 
 from hasys.linux import procfs, syscalls
 from hasys.model.service_protection import Listener
+from hasys.resources.application.cgroup import find_mount
+from hasys.resources.systemd_unit.systemctl import UnitStatus
 
 _TCP_LISTEN, _UDP_UNCONNECTED = "0A", "07"
 _IP_PKTINFO = 8
@@ -36,9 +38,11 @@ class ProcessFacts:
     """A process ID and a descriptor for the inode of each socket."""
 
 
-def list_cgroup_processes(cgroup: Path) -> list[int]:
-    """Return the processes in a cgroup and in the cgroups below it."""
-    return sorted(int(pid) for file in cgroup.rglob("cgroup.procs") for pid in procfs.read_value(file).split())
+def list_unit_processes(status: UnitStatus) -> list[int]:
+    """Return the processes in the cgroup of a unit and in the cgroups below it."""
+    cgroup = status["ControlGroup"].lstrip("/")
+    files = (find_mount() / cgroup).rglob("cgroup.procs") if cgroup else ()
+    return sorted(int(pid) for file in files for pid in procfs.read_value(file).split())
 
 
 def inspect_processes(pids: Iterable[int]) -> ProcessFacts:
@@ -65,13 +69,31 @@ def _inspect_process(pid: int, facts: ProcessFacts) -> None:
             facts.libraries.add(path.removesuffix(_DELETED))
         elif path.startswith("/") and permissions == "rw-s" and not path.endswith(_DELETED):
             facts.written_files.add(path)
-    for link in (directory / "fd").iterdir():
+    for descriptor, target, is_writable in _read_descriptors(pid):
+        if target.startswith("socket:["):
+            facts.sockets[int(target.removeprefix("socket:[")[:-1])] = pid, descriptor
+        elif is_writable:
+            facts.written_files.add(target)
+
+
+def _read_descriptors(pid: int) -> Iterator[tuple[int, str, bool]]:
+    """Yield each descriptor of a process, its target, and whether it writes to a file that still has a name.
+
+    The files themselves are not accessed, because one may be on a file system that hangs.
+    """
+    for link in Path(f"/proc/{pid}/fd").iterdir():
         with suppress(FileNotFoundError):
-            info = link.stat()
-            if stat.S_ISSOCK(info.st_mode):
-                facts.sockets[info.st_ino] = pid, int(link.name)
-            elif stat.S_ISREG(info.st_mode) and info.st_nlink and link.lstat().st_mode & stat.S_IWUSR:
-                facts.written_files.add(os.readlink(link))
+            target = os.readlink(link)
+            is_file = target.startswith("/") and not target.endswith(_DELETED)
+            yield int(link.name), target, is_file and bool(link.lstat().st_mode & stat.S_IWUSR)
+
+
+def list_written_files(excluded_pids: Collection[int]) -> Iterator[tuple[str, str]]:
+    """Yield the program name and the path of every file that the other processes have open for writing."""
+    for pid in {int(name) for name in os.listdir("/proc") if name.isdecimal()} - set(excluded_pids):
+        with suppress(OSError):
+            name = procfs.read_value(f"/proc/{pid}/comm")
+            yield from ((name, target) for _, target, is_writable in _read_descriptors(pid) if is_writable)
 
 
 def find_listeners(sockets: Mapping[int, tuple[int, int]]) -> tuple[Listener, ...]:

@@ -11,6 +11,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings, Handback, Prerequisites, Takeover
 from hasys.node.protection.handback import hand_back
+from hasys.node.protection.obstacles import check_other_writers
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.prerequisites import check_prerequisites
 from hasys.node.protection.programs import show_unit
@@ -31,9 +32,7 @@ def run_step(step: str, argument: str, node: str, config_directory: Path) -> str
     records, data = config_directory / RECORD_DIRECTORY, argument.encode()
     reply: object = None
     if step == "check":
-        needed = dataclass_json.decode(Prerequisites, data)
-        has_unit = show_unit(needed.unit)["LoadState"] == "loaded"
-        reply = _shorten(check_prerequisites(needed, open_package_database(), has_unit=has_unit))
+        reply = _check(dataclass_json.decode(Prerequisites, data))
     elif step == "sockets":
         reply = read_socket_units(dataclass_json.decode(str, data))
     elif step == "take-over":
@@ -59,6 +58,13 @@ def run_step(step: str, argument: str, node: str, config_directory: Path) -> str
             )
         )
     return dataclass_json.encode(reply).decode()
+
+
+def _check(needed: Prerequisites) -> Findings:
+    unit = show_unit(needed.unit)
+    findings = check_prerequisites(needed, open_package_database(), has_unit=unit["LoadState"] == "loaded")
+    writers = check_other_writers(needed.directories, needed.excluded, unit)
+    return _shorten(replace(findings, obstacles=(*findings.obstacles, *writers)))
 
 
 def _record_file(records: Path, group: str) -> Path:
