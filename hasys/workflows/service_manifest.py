@@ -34,6 +34,7 @@ done
 A server with a wildcard socket otherwise replies from the node's own address, and its clients drop such replies. The
 kernel removes the routes together with the virtual IP, so a fence leaves only a rule without effect on that network.
 """
+_CHECK_ROUTES = 'ip -4 route show table "$1" | grep -qF " src $0"'
 _UNROUTE_REPLIES = (
     'while ip rule delete table "$0" 2>/dev/null; do :; done; ip route flush table "$0" 2>/dev/null; true'
 )
@@ -80,6 +81,11 @@ def render_manifest(
         restart = {"resource": f"{group}-service", "startTime": "60s"}
         schedule = {"interval": "10s", "startDelay": "60s", "action": "Restart", "restart": restart}
         members.append(("Monitor", f"{group}-answers", check | schedule))
+    if any(kind == "Command" for kind, _, _ in members) and addresses is not None:
+        # hasys restores a virtual IP that was removed, but the routes were removed with it.
+        command = ["sh", "-c", _CHECK_ROUTES, str(addresses.address.ip), _routing_table(addresses)]
+        spec = {"script": {"command": command}, "action": "Restart", "restart": {"resource": f"{group}-replies"}}
+        members.append(("Monitor", f"{group}-routes", spec))
     documents = [
         {"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": group}, "spec": group_spec},
         *(
@@ -119,7 +125,7 @@ def _network(profile: ServiceProfile, group: str, nodes: Sequence[str], addresse
         if site_nodes := [node for node in addresses.nodes_at(site) if node in nodes]:
             yield "VirtualIP", f"{group}-ip-{site}", {"address": str(address), "nodes": site_nodes}
     if (ports := udp_ports_without_reply_address(profile)) and can_route_replies(addresses):
-        table = str(int(addresses.address.ip))  # No other group has this address, so none has this number.
+        table = _routing_table(addresses)
         run = ["sh", "-c", _ROUTE_REPLIES, str(addresses.address.ip), table, *map(str, ports)]
         undo = ["sh", "-c", _UNROUTE_REPLIES, table]
         yield (
@@ -127,6 +133,11 @@ def _network(profile: ServiceProfile, group: str, nodes: Sequence[str], addresse
             f"{group}-replies",
             {"run": {"command": run}, "undo": {"command": undo}, "after": [f"{group}-ip"]},
         )
+
+
+def _routing_table(addresses: GroupAddresses) -> str:
+    """Return the virtual IP as a number, which no other group can have."""
+    return str(int(addresses.address.ip))
 
 
 def _health_check(profile: ServiceProfile) -> dict[str, Any]:

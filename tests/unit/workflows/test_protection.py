@@ -45,7 +45,7 @@ def group(**status: object) -> pb.Group:
 def test_service_starts_after_its_files_and_address() -> None:
     objects = render(["n1", "n2"], GroupAddresses(ADDRESS))
     service = objects["dns-service"].systemd_unit.spec
-    assert set(service.after) == objects.keys() - {"dns", "dns-service", "dns-answers"}
+    assert set(service.after) == objects.keys() - {"dns", "dns-service", "dns-answers", "dns-routes"}
     assert "dns-replies" in service.after
     assert objects["dns"].group.spec.failover.stop_timeout.seconds > service.stop_timeout.seconds == 600
     assert objects["dns-answers"].monitor.spec.tcp.port == 53

@@ -86,7 +86,7 @@ def _describe_object(obj: pb.Object) -> Iterator[tuple[str, str]]:
                 msg("protect.label_routing", "Routing"),
                 msg("protect.udp_replies", "UDP replies are sent from the virtual IP"),
             )
-        case "monitor":
+        case "monitor" if not obj.monitor.spec.restart.resource.endswith("-replies"):
             yield msg("protect.label_monitor", "Monitor"), _describe_monitor(obj.monitor)
 
 
