@@ -200,7 +200,7 @@ async def wait_for_redundancy(cluster: Client, group: str) -> str:
         view = (await cluster.status(group)).groups[0]
         if view.redundant:
             return ""
-        if asyncio.get_running_loop().time() > deadline:
+        if view.only_differences or asyncio.get_running_loop().time() > deadline:
             return get_prose(view, "alone") or get_prose(view, "reason") or view.phase
         await asyncio.sleep(POLL_SECONDS)
 
