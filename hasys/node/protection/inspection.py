@@ -284,11 +284,15 @@ def _find_socket_units(status: UnitStatus) -> list[UnitStatus]:
 
 
 def _list_custom_unit_files(units: Iterable[UnitStatus], packages: PackageDatabase) -> Iterator[str]:
-    """Yield the unit files and drop-ins that the administrator wrote."""
+    """Yield the unit files and drop-ins that the administrator wrote for these units.
+
+    A drop-in for all services is a setting of the machine. Copying it would change the other node's other services.
+    """
     for status in units:
         for path in (status["FragmentPath"], status["SourcePath"], *status.get_list("DropInPaths")):
             is_generated = path.startswith("/run/") or "hasys" in os.path.basename(path)
-            if path and not is_generated and not packages.owners([path]):
+            is_for_all_units = Path(path).parent.name in ("service.d", "socket.d")
+            if path and not is_generated and not is_for_all_units and not packages.owners([path]):
                 yield path
 
 
