@@ -534,8 +534,9 @@ _REASONS = (
     ),
     EventReason(
         "ForeignStart", W, "{resource} was running on {node} without its group: {cause}",
-        meaning="The server of a replicated database was started outside hasys. hasys stops it, so that two servers do "
-        "not accept writes.",
+        meaning="The server of a replicated database, or a systemd service on a Standby, was started outside hasys. "
+        "hasys stops a database at once, so that two servers do not accept writes. It restarts a service when the "
+        "group moves to that node.",
         advice="Let hasys start the server: disable its unit, and do not start it manually.",
     ),
     EventReason(

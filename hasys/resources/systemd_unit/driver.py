@@ -53,13 +53,19 @@ def create_systemd_unit_driver(
     paths: ServicePaths,
     cgroup_root: Path,
     systemctl: Systemctl,
+    last_node: str = "",
 ) -> SupervisedDriver:
-    """Return the driver for a SystemdUnit. ``cgroup_root`` is the mount point of the cgroup file system."""
+    """Return the driver for a SystemdUnit.
+
+    ``cgroup_root`` is the mount point of the cgroup file system. ``last_node`` is the node that last had the resource.
+    """
     paths = replace(paths, fingerprint=command_fingerprint(objects_pb2.SystemdUnitSpec(unit=spec.unit)))
     recorded = paths.load_record().get("cgroup")
     cgroup_path = recorded if isinstance(recorded, str) else str(cgroup_root / UnitStatus({}).cgroup_path(spec.unit))
     paths = replace(paths, cgroup=Cgroup(Path(cgroup_path)))
-    return SupervisedDriver(context, SystemdService(paths, spec, cgroup_root, systemctl, context), spec.restart)
+    has_moved = last_node not in ("", context.instance.node)
+    service = SystemdService(paths, spec, cgroup_root, systemctl, context, has_moved=has_moved)
+    return SupervisedDriver(context, service, spec.restart)
 
 
 class SystemdService(Service):
@@ -74,8 +80,12 @@ class SystemdService(Service):
         cgroup_root: Path,
         systemctl: Systemctl,
         context: DriverContext,
+        *,
+        has_moved: bool = False,
     ) -> None:
         super().__init__(paths)
+        self._has_moved = has_moved
+        """Whether the resource last ran on another node."""
         self._unit = spec.unit
         self._cgroup_root = cgroup_root
         self._systemctl = systemctl
@@ -121,6 +131,9 @@ class SystemdService(Service):
         )
         if await self._install_drop_in(status):
             status = await self._query_unit()
+        if self._has_moved and status.is_active_or_pending and not self.paths.load_record():
+            await self._kill_standby_instance()
+            status = await self._query_unit()
         await self._record_unit_cgroup(status)
         await self._context.wait_for_permit()  # The guard now knows the unit's cgroup.
         self._triggers = await self._triggers_of(status)
@@ -154,6 +167,21 @@ class SystemdService(Service):
         if error := await self._unfenceable_reason(status):
             await self.stop_gracefully()
             raise PermanentError(error)
+
+    async def _kill_standby_instance(self) -> None:
+        """Kill a service that another program, such as logrotate, started while this node was a Standby.
+
+        It has outdated data in memory, and a graceful stop would let it write that data over the current files.
+        """
+        self._context.record_event(
+            "ForeignStart",
+            msg(
+                "systemd_unit.started_on_standby",
+                "{unit} was started while this node was a Standby, so it is restarted with the current data",
+                unit=self._unit,
+            ),
+        )
+        await self._stop_via_systemd(force=True)
 
     async def _unfenceable_reason(self, status: UnitStatus) -> str:
         """Return why a fence could not kill the running unit, or an empty string if it could."""

@@ -24,7 +24,12 @@ async def _preflight_unit(resource: pb.SystemdUnit, context: PreflightContext) -
 SYSTEMD_UNIT = Implementation(
     kind=systemd_unit.KIND,
     create_driver=lambda resource, context, factory: create_systemd_unit_driver(
-        context, resource.spec, factory.build_service_paths(context), factory.base.path.parent, factory.systemctl
+        context,
+        resource.spec,
+        factory.build_service_paths(context),
+        factory.base.path.parent,
+        factory.systemctl,
+        resource.status.node,
     ),
     preflight=_preflight_unit,
     requirements=lambda resource: Requirements(units=(resource.spec.unit,)),

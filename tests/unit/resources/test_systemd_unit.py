@@ -122,8 +122,8 @@ class UnitHarness:
         helpers, records = Cgroup(directory / "helpers"), RuntimeRecords(directory / "r")
         paths = ServicePaths(instance, Cgroup(directory / "own"), helpers, records, OutputFiles(directory / "o"))
         unit_spec = pb.SystemdUnitSpec(unit=UNIT, restart=pb.Restart(retries=1), **spec)  # type: ignore[arg-type]
-        self.create_driver = lambda: create_systemd_unit_driver(
-            context, unit_spec, paths, self.systemd.cgroups, self.systemd
+        self.create_driver = lambda last_node="": create_systemd_unit_driver(
+            context, unit_spec, paths, self.systemd.cgroups, self.systemd, last_node
         )
         self.driver = self.create_driver()
 
@@ -232,6 +232,20 @@ async def test_restart_by_operator_is_not_a_crash(tmp_path: Path) -> None:
         harness.systemd.properties |= {"ActiveState": "inactive", "Job": "7"}
         await anyio.sleep(5)
         assert harness.condition == (State.RUNNING, "")
+
+
+@pytest.mark.parametrize(("last_node", "is_killed"), [("n2", True), ("n1", False), ("", False)])
+async def test_running_unit_is_killed_before_the_start_only_if_the_group_comes_from_another_node(
+    tmp_path: Path, last_node: str, is_killed: bool
+) -> None:
+    harness = UnitHarness(tmp_path)
+    harness.systemd.set_unit_state("active", "running")
+    harness.driver = harness.create_driver(last_node)
+    with anyio.move_on_after(10):
+        await harness.driver.run()
+    commands = [line.split()[0] for line in harness.systemd.log if UNIT in line]
+    assert commands == [*(["kill", "stop"] if is_killed else []), "reset-failed", "start"]
+    assert (harness.condition, harness.events) == ((State.RUNNING, ""), ["ForeignStart"] if is_killed else [])
 
 
 async def test_unit_with_unmet_condition_fails_to_start(tmp_path: Path) -> None:
