@@ -7,7 +7,6 @@ service has answered at the virtual IP. A failed attempt therefore cannot fail o
 from __future__ import annotations
 
 import asyncio
-import shlex
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,7 +20,7 @@ from hasys.model.errors import NotFound, Refused
 from hasys.model.service_protection import Findings, Handback, Listener, Prerequisites, ServiceProfile, Takeover
 from hasys.workflows import service_manifest
 from hasys.workflows.apply import apply_manifests
-from hasys.workflows.modules import _ADDRESS_FREE_COMMAND, READY_TIMEOUT_SECONDS
+from hasys.workflows.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
 from hasys.workflows.new_group_node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.new_services.directory import allows_split_brain
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
@@ -134,9 +133,7 @@ async def plan_protect(
         await check_manifests(cluster, load_manifest(text))
     if addresses is not None:
         hosts = [str(item.ip) for item in (addresses.address, *addresses.site_addresses.values())]
-        in_use = "{address} is already in use; choose a free address, or remove it from the machine that has it"
-        checks = {shlex.join([*_ADDRESS_FREE_COMMAND, host]): in_use.format(address=host) for host in hosts}
-        await check_server_requirements(cluster, nodes, checks, READY_TIMEOUT_SECONDS)
+        await check_server_requirements(cluster, nodes, address_conflict_checks(hosts), READY_TIMEOUT_SECONDS)
     return ProtectPlan(profile, group, nodes, addresses, manifest, trial)
 
 
@@ -181,10 +178,22 @@ async def execute_protect(
 
 async def roll_back(cluster: Client, profile: ServiceProfile, group: str, timeout: float) -> str:
     """Undo a failed or interrupted attempt to protect a service, and return the node on which the service now runs."""
+    await _wait_for_pending_commands(cluster, profile.unit, timeout)
     with suppress(NotFound):
         return (await unprotect_group(cluster, group, timeout, enable=profile.is_enabled)).holder
     await run_service_step(cluster, profile.prerequisites.source, "hand-back", _initial_state(profile, group))
     return profile.prerequisites.source
+
+
+async def _wait_for_pending_commands(cluster: Client, unit: str, timeout: float) -> None:
+    """Wait for the commands on the unit that an interrupted attempt left running, because they may still stop it."""
+    deadline = asyncio.get_running_loop().time() + timeout
+    while asyncio.get_running_loop().time() < deadline:
+        operations = (obj.operation for obj in (await cluster.list("Operation")).objects)
+        pending = (item.spec for item in operations if item.status.state not in ("Succeeded", "Failed"))
+        if not any(unit in argument for spec in pending for argument in spec.command):
+            return
+        await asyncio.sleep(POLL_SECONDS)
 
 
 def _initial_state(profile: ServiceProfile, group: str) -> Handback:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+import signal
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -198,6 +200,8 @@ def _protect_with_module(request: _Request, definition: Module, values: dict[str
     manifests = modules.load_manifest(definition, plan.manifest)
     run_with_client(lambda cluster: workflow.check_manifests(cluster, manifests))
     proposal.print_group(group, manifests.objects)
+    for line in plan.warnings:
+        warn(line)
     if plan.addresses is not None:
         plan.addresses.report_site_address_hints(echo)
     if plan.volume is not None:
@@ -261,9 +265,33 @@ def _is_confirmed(request: _Request, manifest: str) -> bool:
 
 def _apply_or_roll_back(request: _Request, apply: Callable[[], None]) -> None:
     """Call ``apply``. If it fails or is interrupted, return the service to systemd."""
-    unit, group = request.profile.unit, request.group
     # The prompt may have waited for long, and a rollback must not delete a group that another user has created since.
-    run_with_client(lambda cluster: workflow.check_not_protected(cluster, unit, group))
+    run_with_client(lambda cluster: workflow.check_not_protected(cluster, request.profile.unit, request.group))
+    with _interrupt_on_termination():
+        _try_to_apply(request, apply)
+
+
+@contextmanager
+def _interrupt_on_termination() -> Iterator[None]:
+    """Treat the first SIGTERM or SIGHUP, which the loss of an SSH connection causes, like Ctrl-C. Ignore the rest."""
+    handled = [number for number in (signal.SIGHUP, signal.SIGTERM) if signal.getsignal(number) == signal.SIG_DFL]
+
+    def interrupt(*_: object) -> None:
+        for number in handled:
+            signal.signal(number, signal.SIG_IGN)
+        raise KeyboardInterrupt
+
+    for number in handled:
+        signal.signal(number, interrupt)
+    try:
+        yield
+    finally:
+        for number in handled:
+            signal.signal(number, signal.SIG_DFL)
+
+
+def _try_to_apply(request: _Request, apply: Callable[[], None]) -> None:
+    unit, group = request.profile.unit, request.group
     try:
         apply()
     except (HasysError, OSError, KeyboardInterrupt) as error:
