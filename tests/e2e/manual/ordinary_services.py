@@ -51,6 +51,8 @@ _CURL = "curl -sSf --max-time 5"
 _DIG = "dig +short +time=2 +tries=1 @$HOST"
 _LDAP = "-x -H ldap://$HOST -D cn=admin,dc=shop -w secret"
 _AMQP = "--url amqp://app:secret@$HOST -q $KEY"
+_PROMETHEUS_SAMPLES = f"{_CURL} -g 'http://'$HOST':9090/api/v1/query?query=up[1h]' | grep -o '[0-9.]*,\"1\"'"
+"""Prints the time and the value of each stored sample, oldest first."""
 _FTP_WRITE = f"echo $KEY | {_CURL} -T - ftp://$HOST/incoming/$KEY"
 _FTP_READ = f"{_CURL} ftp://$HOST/incoming/$KEY | grep $KEY"
 
@@ -163,8 +165,8 @@ SERVICES = (
         "prometheus", "prometheus",
         "printf 'scrape_configs:\\n- job_name: shop\\n  scrape_interval: 1s\\n  static_configs:\\n"
         "  - targets: [localhost:9090]\\n' >/etc/prometheus/prometheus.yml",
-        f"{_CURL} \"http://$HOST:9090/api/v1/query?query=up&time=$(cat time-$KEY)\" | grep '\"job\":\"shop\"'",
-        f"date +%s >time-$KEY && {_CURL} http://$HOST:9090/api/v1/query?query=up | grep shop",
+        f'{_PROMETHEUS_SAMPLES} | grep -Fx "$(cat sample-$KEY)"',
+        f"{_PROMETHEUS_SAMPLES} | tail -n 1 | grep . >sample-$KEY",
     ),
     Service(
         "influxdb", "influxdb", "true",
@@ -193,7 +195,7 @@ SERVICES = (
         advice="under the host name",
         remedy="set -e; old=rabbit@n1 new=rabbit@localhost; systemctl stop rabbitmq-server\n"
         "rabbitmqctl rename_cluster_node $old $new; cd /var/lib/rabbitmq/mnesia\n"
-        "for name in $old*; do mv $name $new${name#$old}; done\n"
+        "for name in $old/*/$old $old*; do mv $name ${name%$old*}$new${name##*$old}; done\n"
         "echo NODENAME=$new >>/etc/rabbitmq/rabbitmq-env.conf; systemctl start rabbitmq-server",
     ),
 )  # fmt: skip
