@@ -24,6 +24,7 @@ IDS = [
     "J4",
     "J5",
     "J6",
+    "J7",
     "K1",
 ]
 FEATURES = feature_rows()
