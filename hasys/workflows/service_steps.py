@@ -17,8 +17,8 @@ from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
-_SLOW_STEPS = ("take-over", "hand-back")
-"""The steps that wait for a service to stop or start."""
+_SLOW_STEPS = ("take-over", "hand-back", "remove-metadata")
+"""The steps that wait for a service to stop or start, or that may copy data."""
 _TIMEOUT_SECONDS, _SLOW_TIMEOUT_SECONDS = 120, 3600
 _USAGE_ERROR = 2
 """The exit status of a version of hasys that does not have the steps."""

@@ -20,6 +20,7 @@ from hasys.model.service_protection import Findings, Handback
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
 from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.replica_metadata_removal import remove_replica_metadata
 from hasys.workflows.service_steps import reachable_servers, run_service_step
 from hasys.workflows.wait import wait_until_gone
 
@@ -100,6 +101,7 @@ async def unprotect_group(
         findings = await run_service_step(cluster, node, "hand-back", handback, Findings)
         for warning in findings.warnings:
             on_warning(warning)
+    await remove_replica_metadata(cluster, handback, on_warning)
     for node in reversed(reachable):
         await run_service_step(cluster, node, "forget", name)
     for node in handback.nodes:

@@ -11,6 +11,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings, Handback, Prerequisites, Takeover
 from hasys.node.protection.handback import hand_back
+from hasys.node.protection.metadata_removal import remove_metadata_of
 from hasys.node.protection.obstacles import check_other_writers
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.prerequisites import check_prerequisites
@@ -39,6 +40,8 @@ def run_step(step: str, argument: str, node: str, config_directory: Path) -> str
         take_over(dataclass_json.decode(Takeover, data))
     elif step == "hand-back":
         reply = hand_back(dataclass_json.decode(Handback, data), node)
+    elif step == "remove-metadata":
+        remove_metadata_of(dataclass_json.decode(Handback, data))
     elif step == "save":
         ensure_private_directory(records)
         replace_file(_record_file(records, dataclass_json.decode(Handback, data).group), data)
