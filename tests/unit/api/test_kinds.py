@@ -16,7 +16,7 @@ from hasys.v1 import objects_pb2 as pb
 ROOT = Path(hasys.__file__).parent
 HINT = "see 'Adding a kind of resource' in docs/development/README.md"
 
-NOT_GENERIC = ("workflows/new_services/", "importing/", "lab/")
+NOT_GENERIC = ("workflows/new_services/", "workflows/service_manifest.py", "importing/", "lab/")
 """The code that writes manifests, and may therefore name any kind."""
 ALLOWED: dict[str, tuple[str, ...]] = {
     "VirtualIP": (
@@ -35,9 +35,13 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/init_prompts.py",
         # A node that joins a group needs an interface for the address.
         "workflows/group_nodes.py",
+        "cli/commands/protect/proposal.py", "workflows/unprotect.py",
     ),
     # The agent unmounts a block device that is mounted on the wrong node.
-    "SharedDisk": ("reconciler/standby_readiness.py", "reconciler/group_teardown.py"),
+    "SharedDisk": (
+        "reconciler/standby_readiness.py", "reconciler/group_teardown.py",
+        "cli/commands/protect/proposal.py", "workflows/unprotect.py",
+    ),
     # These three kinds have replicas, which have records, reports, checks and commands of their own.
     "ReplicatedVolume": (
         "api/schema/monitor_validation.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
@@ -46,6 +50,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "resources/registry.py", "store/leader/placement_input_conversion.py", "store/backup_restore.py",
         "workflows/volumes/",
         "node/volumes/",
+        "cli/commands/protect/proposal.py", "workflows/unprotect.py",
     ),
     "PostgreSQL": (
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
@@ -54,6 +59,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
         "store/leader/cluster_status_builder.py", "workflows/node_preparation.py",
         "store/leader/placement_input_conversion.py",
+        "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
     ),
     "ReplicatedDirectory": (
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
@@ -62,16 +68,26 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "store/leader/directory_replica_status.py", "store/leader/cluster_status_builder.py",
         "store/leader/placement_input_conversion.py",
         "store/backup_restore.py", "workflows/group_nodes.py",
+        "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
     ),
     # A drill starts a systemd of its own for units, and a new server must not start them at boot.
-    "SystemdUnit": ("reconciler/drills.py", "workflows/node_preparation.py"),
+    "SystemdUnit": (
+        "reconciler/drills.py", "workflows/node_preparation.py",
+        "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
+        "resources/orphan_cleanup.py",
+    ),
     # An edit on a node is saved to the store.
-    "ConfigFile": ("api/server/config_file_edits.py",),
+    "ConfigFile": (
+        "api/server/config_file_edits.py",
+        "cli/commands/protect/proposal.py",
+    ),
     # A replicated directory must know whether NFS exports it.
     "Share": ("reconciler/replicas/",),
     # The agent supplies the health checks of servers, and the addresses of a name.
     "LoadBalancer": ("monitors/load_balancer_checks.py", "resources/registry.py"),
     "DnsName": ("cli/commands/site_checklist.py", "node/doctor/", "reconciler/dns_targets.py", "resources/registry.py"),
+    # 'hasys protect' proposes a command that routes UDP replies.
+    "Command": ("cli/commands/protect/proposal.py",),
 }  # fmt: skip
 """For each kind, the prefixes of the other paths that may name it, because they implement one feature."""
 
