@@ -63,7 +63,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     "ReplicatedDirectory": (
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
-        "directories/",
+        "directories/", "reconciler/package_upgrades.py",
         "node/doctor/", "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
         "store/leader/directory_replica_status.py", "store/leader/cluster_status_builder.py",
         "store/leader/placement_input_conversion.py",
@@ -75,6 +75,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/drills.py", "workflows/node_preparation.py",
         "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
         "resources/orphan_cleanup.py",
+        # Packages stop and start units.
+        "reconciler/package_upgrades.py", "reconciler/supervision.py",
     ),
     # An edit on a node is saved to the store.
     "ConfigFile": (
