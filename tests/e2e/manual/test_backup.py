@@ -9,6 +9,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 FILES = "/srv/files"
 DATA = "/var/lib/postgresql/15/main"
+WAL, TABLESPACE = "/srv/wal", "/srv/tablespace"
+MOVE_ORDERS = "alter table orders set tablespace fast"
 LOCAL_PSQL = "cd / && runuser -u postgres -- psql -At -v ON_ERROR_STOP=1"
 CLIENT_PSQL = "PGPASSWORD=secret PGCONNECT_TIMEOUT=5 psql -h 192.0.2.120 -U app shop -At -c"
 FILES_MANIFEST = f"""\
@@ -143,6 +145,8 @@ def test_rebuild(servers: Servers, page: Reader) -> None:
     n1, n2 = servers["n1"], servers["n2"]
     n1.run(f"{LOCAL_PSQL} -c \"create user app password 'secret'\" -c 'create database shop owner app'")
     n1.run(f"{LOCAL_PSQL} shop -c 'set role app' -c \"create table orders as select 'keyboard' as item\"")
+    n2.run(f"pg_ctlcluster 15 main stop && mv {DATA}/pg_wal {WAL} && ln -s {WAL} {DATA}/pg_wal")
+    n2.run("pg_ctlcluster 15 main start")
     n2.run(f"{LOCAL_PSQL} -c \"create table notes as select 'only on n2' as note\"")
     Reader(servers, "tutorial/first-database.md").run_only("hasys new postgresql")
     _wait_status(servers, "n1", "hasys replica rebuild db n2")
@@ -159,7 +163,14 @@ def test_rebuild(servers: Servers, page: Reader) -> None:
     )
     assert "only on n2" in note.output
 
-    n1.run("hasys replica rebuild db n2 --yes")  # The synchronous standby, which the primary must first release.
+    # The synchronous standby, which the primary must first release. It has a tablespace and a damaged marker file.
+    for server in (n1, n2):
+        server.run(f"install -d -m 700 -o postgres {TABLESPACE}")
+    n1.run(f"{LOCAL_PSQL} shop -c \"create tablespace fast location '{TABLESPACE}'\" -c '{MOVE_ORDERS}'")
+    servers.wait_success("n2", f"ls {TABLESPACE}/PG_15_*/*/*")
+    n2.run(f"echo damaged >{DATA}.hasys")
+    n1.run("hasys replica rebuild db n2 --yes")
     servers.wait_redundant("db")
+    n2.run(f"test $(readlink {DATA}/pg_wal) = {WAL} && ls {DATA}.quarantine/*/tablespace-*/PG_15_*")
     n1.run("hasys switchover db --to n2")
     assert n1.run(f"{CLIENT_PSQL} 'select item from orders'").output.split() == ["keyboard"]
