@@ -98,6 +98,8 @@ class Settings:
     """The seconds between two verifications, or 0 to verify only on request."""
     round_every: float = 30.0
     """The seconds between two batches to a replica at another site."""
+    announces_exclusions: bool = False
+    """Whether every member understands :class:`hasys.directories.protocol.messages.ExclusionsInUse`."""
 
 
 @dataclass(frozen=True, slots=True)

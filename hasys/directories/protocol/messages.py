@@ -11,7 +11,7 @@ The order and the types of the fields define the wire format (see :mod:`hasys.di
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import TypeAlias
@@ -38,6 +38,14 @@ class Hello:
     in_sync_set: CopySet
     checkpoints: tuple[Checkpoint, ...]
     """The primary's durable checkpoints, newest first."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExclusionsInUse:
+    """The exclusions of the primary. It precedes ``Hello`` if the manifest has others, and needs cluster level 20."""
+
+    exclusions: Mapping[str, tuple[str, ...]]
+    """The excluded paths and patterns by directory name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -359,6 +367,7 @@ class ReplicaFailed:
 ToReceiver: TypeAlias = (
     Change
     | Hello
+    | ExclusionsInUse
     | Located
     | Forgotten
     | IntentRecords

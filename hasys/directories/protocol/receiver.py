@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from hasys.directories.protocol.async_receiver import AsyncReceiver
@@ -32,6 +32,8 @@ class Receiver:
         self.stop_reason = ""
         self.on_backup: Callable[[Sequence[str]], None] = lambda _directories: None
         """Called with the backup directories in which a resync has preserved files that only this replica had."""
+        self.on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None] = lambda _exclusions: None
+        """Called before a primary is accepted, with the exclusions that it has announced. It may call :meth:`stop`."""
         self._on_ended = on_ended
         self._session: ReceiverSession | None = None
         self._pending_session: ReceiverSession | None = None

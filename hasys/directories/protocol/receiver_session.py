@@ -8,7 +8,7 @@ is missing.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -30,6 +30,7 @@ from hasys.directories.protocol.messages import (
     CommitBatch,
     CompareBlock,
     CompareReply,
+    ExclusionsInUse,
     Flush,
     Flushed,
     Forgotten,
@@ -78,6 +79,7 @@ class SessionOwner(Protocol):
     replica: LocalReplica
     async_receiver: AsyncReceiver | None
     on_backup: Callable[[Sequence[str]], None]
+    on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None]
 
     def is_active(self, session: ReceiverSession) -> bool:
         """Return whether this session is the one whose messages are applied."""
@@ -117,6 +119,7 @@ class ReceiverSession:
         self._primary_has_all = False
         """Whether the primary has every write that this replica ever acknowledged, so that no backup is needed."""
         self._primary_timeline = ""
+        self._primary_exclusions: Mapping[str, tuple[str, ...]] = {}
         self._no_space_error = ""
         """The disk-full error of this resync pass.
 
@@ -293,6 +296,8 @@ class ReceiverSession:
                 self._replica.metadata_store.write(
                     replace(metadata, copies=in_sync_set, line=timeline, floor=min_generation, since=0), on_stored
                 )
+            case ExclusionsInUse(exclusions):
+                self._primary_exclusions = exclusions
             case Hello():
                 self._on_hello(message)
             case StartResync():
@@ -343,6 +348,9 @@ class ReceiverSession:
             return self.close(msg("directory_replica.identity_mismatch", "this replica belongs to other directories"))
         if hello.in_sync_set.generation < metadata.floor:
             self.send(StaleGeneration(metadata.floor))
+            return None
+        self._owner.on_primary_exclusions(self._primary_exclusions)
+        if not self._open:
             return None
         self._owner.activate(self)
         if self._async_receiver is not None and self._async_receiver.is_applying:

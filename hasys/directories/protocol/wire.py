@@ -62,6 +62,7 @@ _KINDS: Final[Mapping[int, type]] = {
     38: messages.Unchanged,
     39: messages.OpenSegment,
     40: messages.SegmentsDurable,
+    41: messages.ExclusionsInUse,
     50: messages.HelloReply,
     51: messages.StaleGeneration,
     52: messages.Applied,

@@ -14,14 +14,16 @@ from hasys.directories.fs.filesystem import FuseFileSystem
 from hasys.directories.fuse import mount
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.connected_replica_state import PeerState, ReplicationLimits
-from hasys.directories.protocol.messages import ToPrimary
+from hasys.directories.protocol.messages import ExclusionsInUse, ToPrimary
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.replica_set import ReplicaEvent
+from hasys.directories.protocol.wire import pack
 from hasys.directories.storage import standby_read_only_mount
 from hasys.directories.storage.file_access_by_id import DISK_ERROR_PREFIX
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.worker.agent_channel import AgentChannel
+from hasys.directories.worker.exclusion_overrides import exclusions_of
 from hasys.directories.worker.peer_connections import ConnectError, TlsLink, dial
 from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, estimate_tree_size
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
@@ -56,6 +58,8 @@ class PrimaryRole:
         self.settings = settings
         self.role = Role.BEGINNING
         self.error = ""
+        self.has_outdated_exclusions = False
+        """Whether the manifest has other exclusions than this primary."""
         self._opened = opened
         self._loop = loop
         self._agent = agent
@@ -234,6 +238,8 @@ class PrimaryRole:
         self._links[node] = link
         if node in self._spools:
             link.rate_limiter = result.create_rate_limiter()
+        if self.has_outdated_exclusions and self.settings.announces_exclusions:
+            link.send(pack(ExclusionsInUse(exclusions_of(self.settings.directories))))
         self._primary.on_connected(node, link)
 
     def _on_message(self, node: str, link: TlsLink, number: int, message: ToPrimary) -> None:

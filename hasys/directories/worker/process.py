@@ -27,6 +27,14 @@ from hasys.directories.storage.mount_watcher import MountWatcher
 from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.scratch_layers import OfferedDirectory, ScratchLayers
 from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
+from hasys.directories.worker.exclusion_overrides import (
+    ExclusionsByDirectory,
+    exclusions_of,
+    has_other_exclusions,
+    save_overrides,
+    take_overrides,
+    with_exclusions,
+)
 from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSender, TlsLink, accept
 from hasys.directories.worker.primary_role import PrimaryRole
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
@@ -65,6 +73,7 @@ class Worker:
         self._finding: Finding | None = None
         self._configured_directories: tuple[control_protocol.Directory, ...] = ()
         """The directories in the latest settings. The open replica may have others."""
+        self._exclusion_overrides = take_overrides(run_dir, group)
         self._layout_mismatch = False
         """Whether the primary has other directories than this replica."""
         self._mount_watcher = MountWatcher(self._loop, self._check_read_only_views)
@@ -209,11 +218,15 @@ class Worker:
         if self._opened is not None:  # only the next worker can open other directories
             self._opened.virtual_root.set_configured_directories(directory.name for directory in settings.directories)
             settings = replace(settings, directories=self._opened.settings.directories)
+        else:
+            settings = replace(settings, directories=with_exclusions(settings.directories, self._exclusion_overrides))
         self._settings = settings
         self._agent.resend_requests()
         if is_first:  # Otherwise the replica is open, or a retry is scheduled and will use these settings.
             self._open_replica()
         elif self._primary is not None:
+            configured = exclusions_of(self._configured_directories)
+            self._primary.has_outdated_exclusions = has_other_exclusions(settings.directories, configured)
             self._primary.configure(settings)
         self._exit_if_layout_changed()
 
@@ -231,7 +244,8 @@ class Worker:
             self._layout_mismatch
             and self._primary is None
             and opened is not None
-            and opened.settings.directories != self._configured_directories
+            and with_exclusions(opened.settings.directories, exclusions_of(self._configured_directories))
+            != self._configured_directories
         ):
             self._shut_down()
 
@@ -324,6 +338,7 @@ class Worker:
         self._error = ""
         self._receiver = Receiver(opened.replica, self._on_incarnation_ended, opened.incoming_spool())
         self._receiver.on_backup = self._on_resync_backup_created
+        self._receiver.on_primary_exclusions = partial(self._exit_if_exclusions_differ, opened.settings)
         for name, disk in opened.disks.items():
             disk.excluded_file_backup.on_created = partial(self._on_excluded_files_backed_up, name)
         self._keepalives = KeepaliveSender(opened.settings.loss_timeout, opened.stall_detectors())
@@ -417,11 +432,6 @@ class Worker:
             log(f"refused a connection: {result}")
         elif receiver is None or receiver.stop_reason:
             result.close()
-        elif self._has_outdated_exclusions():
-            # The new primary may use the new exclusions. With the old ones, a resync would remove this node's copies of
-            # the files that are now excluded. The next worker loads the new ones.
-            result.close()
-            self._shut_down()
         else:
             assert self._opened is not None
             files = tuple((disk.tree.ids, disk.unsynced_files) for disk in self._opened.disks.values())
@@ -433,13 +443,17 @@ class Worker:
                 self._keepalives.links = (*(existing for existing in self._keepalives.links if existing.open), link)
             receiver.on_connected(link)
 
-    def _has_outdated_exclusions(self) -> bool:
-        assert self._opened is not None
-        configured = {directory.name: set(directory.exclude) for directory in self._configured_directories}
-        return any(
-            directory.name in configured and configured[directory.name] != set(directory.exclude)
-            for directory in self._opened.settings.directories
-        )
+    def _exit_if_exclusions_differ(self, opened: Settings, announced: ExclusionsByDirectory) -> None:
+        """Exit if the primary has other exclusions than this worker, so that the next worker loads them.
+
+        A primary that announces none has those of the manifest.
+        """
+        if has_other_exclusions(opened.directories, {**exclusions_of(self._configured_directories), **announced}):
+            try:
+                save_overrides(self._run_dir, opened.group, announced)
+            except OSError as error:
+                log(f"cannot save the primary's exclusions: {error}")
+            self._shut_down()
 
     def _on_disconnected(self, link: TlsLink, reason: str) -> None:
         if self._receiver is not None:

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from hasys.directories.control_protocol import Role, State
+from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -34,7 +35,7 @@ def test_d9_nfs_exported_directory_gets_stable_inode_numbers_from_next_start(
     path: str, protocol: pb.ShareSpec.Protocol, exported: bool
 ) -> None:
     share = pb.Share(spec=pb.ShareSpec(path=path, protocol=protocol))
-    cache: Any = SimpleNamespace(groups={}, nodes={}, resources=lambda _group: {"share": share})
+    cache: Any = SimpleNamespace(groups={}, nodes={}, level=1, resources=lambda _group: {"share": share})
     directory = pb.ReplicatedDirectory(
         metadata=pb.Metadata(name="data"), spec=pb.ReplicatedDirectorySpec(path="/srv/files")
     )
@@ -90,8 +91,14 @@ def test_replica_accepts_remote_primary_only_when_own_cluster_names_it(assigned,
     assert {node for node, peer in peers.items() if peer.may_write} == accepted
 
 
+@pytest.mark.parametrize(("level", "announces"), [(ROUTINE_OPERATIONS - 1, False), (ROUTINE_OPERATIONS, True)])
+def test_primary_announces_its_exclusions_once_every_member_understands_them(level: int, announces: bool) -> None:
+    cache: Any = SimpleNamespace(groups={}, nodes={}, level=level)
+    assert message_conversion.build_worker_settings(LOCAL_NODE, cache, "shop", []).announces_exclusions is announces
+
+
 def test_changed_exclusions_are_reported_as_waiting_for_the_next_start() -> None:
-    cache: Any = SimpleNamespace(groups={}, nodes={}, resources=lambda _group: {})
+    cache: Any = SimpleNamespace(groups={}, nodes={}, level=1, resources=lambda _group: {})
     spec = pb.ReplicatedDirectorySpec(path="/srv/files", exclude=["*.pid", "log"])
     directory = pb.ReplicatedDirectory(metadata=pb.Metadata(name="data"), spec=spec)
     settings = message_conversion.build_worker_settings(LOCAL_NODE, cache, "shop", [directory])

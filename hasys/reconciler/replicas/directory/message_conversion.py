@@ -149,6 +149,7 @@ def build_worker_settings(
         loss_timeout=local.loss_timeout,
         join_limit=min(limits, default=0),
         compare_every=min(filter(None, intervals), default=0.0),
+        announces_exclusions=cache.level >= cluster_level.ROUTINE_OPERATIONS,
     )
 
 

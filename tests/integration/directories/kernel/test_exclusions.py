@@ -248,6 +248,33 @@ def test_changing_the_exclusions_loses_no_file(env: Environment) -> None:
     assert quarantined(n2) == {"host.cnf": b"n2", "only.tmp": b"n2"}
 
 
+def test_replica_that_restarts_before_a_change_takes_effect_uses_the_exclusions_of_the_primary(
+    env: Environment,
+) -> None:
+    n1, n2 = env.nodes
+    write(n1, {"host.cnf": b"n1", "x.pid": b"old"})
+    write(n2, {"host.cnf": b"n2"})
+    env.start()
+    env.wait_in_sync(n1, n2)
+    for node, other in ((n1, n2), (n2, n1)):
+        node.configure([other], {"data": {"exclude": ("*.pid",)}}, announces_exclusions=True)
+        assert node.settings is not None
+        node.send(node.settings)
+    n2.stop()
+    write(n1, {"x.pid": b"new"})
+    n2.launch()
+    wait_until(lambda: not n2.is_alive, "the secondary exits to load the primary's exclusions", n1, n2)
+    n2.start()
+    env.wait_in_sync(n1, n2)
+    assert files(n2.path) == {"host.cnf": b"n2", "x.pid": b"new"}
+    assert_verification_passes(n1)
+
+    n1.stop()
+    n2.stop()
+    n2.start()
+    assert n2.state.directories[0].exclude == ("*.pid",), "a worker that is restarted to serve uses the manifest"
+
+
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.deep), pytest.param(3, marks=pytest.mark.deep)])
 def test_random_renames_across_the_boundary_during_resyncs_leave_identical_replicas(
     env: Environment, seed: int
