@@ -220,6 +220,10 @@ def check_exclusion(text: str) -> str:
         )
     if is_pattern(text) and text.startswith("!"):
         return msg("format.negated_pattern", "{text}: a pattern cannot be negated with '!'", text=_quote(text))
+    if is_pattern(text) and re.search(r"\{[^{}]*,[^{}]*\}", text):
+        return msg(
+            "format.brace_pattern", "{text}: braces are not expanded; list each pattern separately", text=_quote(text)
+        )
     if not path.strip("*/"):
         return msg("format.pattern_too_wide", "{text} would exclude every file: name the files", text=_quote(text))
     return ""

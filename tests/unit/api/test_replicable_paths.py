@@ -74,6 +74,7 @@ def test_pattern_is_accepted_once_every_member_supports_it(pattern: str) -> None
         ("log*/", "format.exclusion"),
         ("./log", "format.exclusion"),
         ("!*.cnf", "format.negated_pattern"),
+        ("*.{log,pid}", "format.brace_pattern"),
         ("./*", "format.pattern_too_wide"),
         ("**/*", "format.pattern_too_wide"),
     ],
