@@ -14,14 +14,14 @@ MAX_BINARY_BYTES = 48 << 10
 """The maximum size of a binary file. Its Base64 form is as long as the longest text."""
 
 
-def to_file_bytes(text: str, encoding: pb.ConfigFileSpec.Encoding) -> bytes:
+def to_file_bytes(text: str, encoding: pb.ConfigFileSpec.Encoding.ValueType) -> bytes:
     """Return the bytes of the file whose stored content is ``text``."""
     if encoding == pb.ConfigFileSpec.Base64:
         return base64.b64decode(text)
     return text.encode("cp949" if encoding == pb.ConfigFileSpec.CP949 else "utf-8")
 
 
-def to_stored_text(path: str, content: bytes) -> tuple[str, pb.ConfigFileSpec.Encoding]:
+def to_stored_text(path: str, content: bytes) -> tuple[str, pb.ConfigFileSpec.Encoding.ValueType]:
     """Return the text and the encoding that reproduce these bytes exactly. Raise :class:`Refused` if there are none."""
     if not content:
         raise Refused(msg("config_file.empty", "{name} is empty", name=path))
