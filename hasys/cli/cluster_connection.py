@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
@@ -12,12 +11,12 @@ from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
 from hasys.cli.cluster_context_selection import context_path, require_context_path
 from hasys.model.coded_messages import concat
 from hasys.model.errors import Unreached
+from hasys.util import grpc_event_loop
 
 if TYPE_CHECKING:
     from hasys.api.client import Client  # Slow to import, so it is loaded only on use.
 
 _Result = TypeVar("_Result")
-_GRPC_POLLER = "PollerCompletionQueue"
 ClusterClient: TypeAlias = "Client"
 """The API client type, for use in annotations without importing the client."""
 
@@ -39,28 +38,17 @@ def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]
     """
 
     async def connect_and_run() -> _Result:
-        asyncio.get_running_loop().set_exception_handler(_on_loop_exception)
         async with connect() as cluster:
             return await task(cluster)
 
     try:
-        return asyncio.run(connect_and_run())
+        return grpc_event_loop.run(connect_and_run())
     except Unreached as error:
         from hasys.api.client import load_context
         from hasys.cli.connection_diagnosis import diagnose_unreachable
 
         cause = diagnose_unreachable(load_context(context_path()))
         raise Unreached(concat(error, ": ", cause) if cause else str(error)) from None
-
-
-def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Report an exception in an event loop callback, except for one harmless error of gRPC.
-
-    gRPC tries to notify the closed loop of an earlier task that its calls have finished, although nothing waits for
-    them any longer (https://github.com/grpc/grpc/issues/25364).
-    """
-    if not (isinstance(context.get("exception"), RuntimeError) and _GRPC_POLLER in str(context.get("message"))):
-        loop.default_exception_handler(context)
 
 
 class DurationParam(click.ParamType[float]):

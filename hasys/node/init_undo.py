@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
 import tempfile
@@ -22,6 +21,7 @@ from hasys.reconciler import persistent_object_cache
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE
 from hasys.store.sites.generations import replay_log
+from hasys.util import grpc_event_loop
 from hasys.util.files import sync_directory
 from hasys.util.role_lock import RoleLock
 from hasys.workflows.progress import ProgressCallback
@@ -34,7 +34,7 @@ _POLL_SECONDS = 0.1
 def check_cluster_unused(config: NodeConfig) -> None:
     """Raise :class:`Refused` if the cluster has groups or may have some, or if this member has quarantined data."""
     check_quarantine_empty(config)
-    groups = asyncio.run(_query_groups(config))
+    groups = grpc_event_loop.run(_query_groups(config))
     if groups is None:
         groups = _read_local_groups(config)
     if groups:

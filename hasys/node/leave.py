@@ -13,6 +13,7 @@ from hasys.model.errors import HasysError, Refused
 from hasys.node import invitations
 from hasys.node.certificate_renewal import find_local_ca
 from hasys.node.systemd_unit_installer import remove_drop_ins, remove_service
+from hasys.util import grpc_event_loop
 from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
 from hasys.workflows.members import evacuate_and_remove
@@ -55,10 +56,11 @@ async def was_removed(config: NodeConfig, timeout: float = MEMBERSHIP_QUERY_SECO
 
 def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
     """End the membership, remove the service, and delete the keys and data. An interrupted call can be repeated."""
-    is_member = not asyncio.run(was_removed(config))
-    ca_has_copy = is_member and asyncio.run(_is_ca_on_another_server(config))  # Only a member can find that out.
+    is_member = not grpc_event_loop.run(was_removed(config))
+    # Only a member can query the other servers.
+    ca_has_copy = is_member and grpc_event_loop.run(_is_ca_on_another_server(config))
     if is_member:
-        asyncio.run(_remove_from_cluster(config, on_progress))
+        grpc_event_loop.run(_remove_from_cluster(config, on_progress))
     remove_service(config, on_progress)
     if RoleLock(config.run_dir, "store").is_held() or RoleLock(config.run_dir, "agent").is_held():
         raise Refused(

@@ -10,6 +10,7 @@ from dataclasses import replace
 from hasys.config import Member, NodeConfig
 from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import HasysError
+from hasys.util import grpc_event_loop
 from hasys.v1 import api_pb2 as api
 
 TIMEOUT_SECONDS = 15.0
@@ -23,7 +24,7 @@ def wait_for_cluster(config: NodeConfig) -> str:
 
     The wait ends early if a voter that the first election needs is unreachable.
     """
-    return asyncio.run(_poll_cluster(config))
+    return grpc_event_loop.run(_poll_cluster(config))
 
 
 async def _poll_cluster(config: NodeConfig) -> str:

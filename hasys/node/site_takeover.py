@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import signal
 from collections.abc import Iterator
@@ -19,6 +18,7 @@ from hasys.model.errors import Refused
 from hasys.model.timing import format_seconds
 from hasys.node import paths as node_paths
 from hasys.node.member_machine_verification import load_local_members
+from hasys.util import grpc_event_loop
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.site_recovery import check_takeover_allowed, wait_for_quorum
@@ -71,7 +71,7 @@ def plan_takeover(context_path: Path, config: NodeConfig, *, others_are_off: boo
     from hasys.store.raft.competing_sites import CHECK_VALID_SECONDS, voting_sites_if_three_or_more
     from hasys.store.sites.generations import replay_log
 
-    status = asyncio.run(check_takeover_allowed(context_path, config))
+    status = grpc_event_loop.run(check_takeover_allowed(context_path, config))
     with _refuse_on_os_error(config):
         # Replay the log here, because a restarted store applies nothing by itself.
         state, _, members = replay_log(LogDirectory(config.data_dir), config)
@@ -131,7 +131,7 @@ def execute_takeover(context_path: Path, config: NodeConfig, unusable_groups: se
     holder = RoleLock(config.run_dir, "store").holder()
     if holder is not None:
         os.kill(holder.pid, signal.SIGTERM)  # Its supervisor restarts it, and the new store takes over.
-    asyncio.run(wait_for_quorum(context_path, config, timeout))
+    grpc_event_loop.run(wait_for_quorum(context_path, config, timeout))
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import datetime
 import stat
 from collections.abc import Sequence
@@ -33,6 +32,7 @@ from hasys.node.pki import (
     organizational_unit,
     read_certificate,
 )
+from hasys.util import grpc_event_loop
 from hasys.util.files import read_text, replace_files
 
 _EXPIRY_WARNING_PERIOD = datetime.timedelta(days=60)
@@ -178,7 +178,7 @@ def copy_ca_key(config: NodeConfig) -> None:
     from hasys.node import ca_distribution
 
     directory = config.path.parent.parent / "ca"
-    if not (source := asyncio.run(ca_distribution.fetch_ca(config))):
+    if not (source := grpc_event_loop.run(ca_distribution.fetch_ca(config))):
         raise Refused(
             msg(
                 "cli_cert.no_ca_holder",
@@ -202,7 +202,9 @@ def keep(path: Path) -> None:
     renew_and_report(
         config,
         _renew_certificate,
-        lambda expires_at, days, renewed: asyncio.run(report_certificate(config, expires_at, days, renewed=renewed)),
+        lambda expires_at, days, renewed: grpc_event_loop.run(
+            report_certificate(config, expires_at, days, renewed=renewed)
+        ),
     )
 
 

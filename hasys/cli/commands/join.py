@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from hasys.node.certificate_renewal import find_local_ca
 from hasys.node.join import JoinAttempt
 from hasys.node.post_join_cluster_summary import wait_for_cluster
 from hasys.node.systemd_unit_installer import install_service
+from hasys.util import grpc_event_loop
 
 
 @click.command()
@@ -54,7 +54,9 @@ def _copy_ca_key(config: NodeConfig, inviter: str) -> None:
     from hasys.node.ca_distribution import fetch_ca
 
     try:
-        source = asyncio.run(fetch_ca(config, [member for member in config.members if inviter in member.addresses]))
+        source = grpc_event_loop.run(
+            fetch_ca(config, [member for member in config.members if inviter in member.addresses])
+        )
     except (HasysError, OSError) as error:
         warn(
             msg(

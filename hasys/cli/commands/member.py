@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from collections.abc import Sequence
 from functools import partial
@@ -35,6 +34,7 @@ from hasys.node.join_server_launcher import invite_members, load_local_member
 from hasys.node.member_machine_verification import load_local_members
 from hasys.node.new_member import NewMember, create_member_dir
 from hasys.node.post_join_cluster_summary import describe_groups_without_node, probe_raft_port
+from hasys.util import grpc_event_loop
 from hasys.util.files import lock_directory
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
@@ -82,7 +82,7 @@ def member() -> None:
 @context_option
 def list_(output: str) -> None:
     """List the members of the cluster with their roles and states."""
-    response = asyncio.run(_list_members())
+    response = grpc_event_loop.run(_list_members())
     if output == "json":
         print_json({"members": [_member_json(view) for view in response.members]})
         return
@@ -141,7 +141,7 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
     Existing groups do not use the new member until you run 'hasys member include'.
     """
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
-    response, has_directory, groups = asyncio.run(_add_member(new))
+    response, has_directory, groups = grpc_event_loop.run(_add_member(new))
     _print_membership(response)
     if not has_directory:
         return
@@ -191,7 +191,7 @@ def remove(name: str, update_groups: bool) -> None:
     The command is refused if the cluster would lose its majority of live members, or while any group can run on the
     member. With --update-groups, it is refused only if the member runs a group, or is the only one that can.
     """
-    _print_membership(asyncio.run(_remove_member(name, update_groups)))
+    _print_membership(grpc_event_loop.run(_remove_member(name, update_groups)))
     echo(
         msg(
             "cli_member.removed",
@@ -237,7 +237,7 @@ def replace(
     if all(ctx.get_parameter_source(option) is ParameterSource.DEFAULT for option in ("role", "site")):
         role, site = _choose_role_and_site(old, name) or (role, site)
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
-    _print_membership(asyncio.run(_replace_member(old, new, timeout)))
+    _print_membership(grpc_event_loop.run(_replace_member(old, new, timeout)))
 
 
 def _is_interactive() -> bool:
@@ -275,7 +275,7 @@ def _choose_role_and_site(old: str, name: str) -> tuple[str, str] | None:
             views = {view.name: view for view in (await client.members()).members}
             return views, await list_groups_of_node(client, old)
 
-    views, groups = asyncio.run(query())
+    views, groups = grpc_event_loop.run(query())
     if name in views:  # The name is reused, or an interrupted replacement is resumed.
         return views[name].role, views[name].site
     if (view := views.get(old)) is None or (view.role, view.site) == ("Voter", ""):

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.node.ca_distribution import CaSurvey, survey_servers
 from hasys.node.certificate_renewal import find_local_ca
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
+from hasys.util import grpc_event_loop
 
 _CHECK = "CA key"
 
@@ -19,7 +18,7 @@ def check_ca_key(config: NodeConfig) -> Finding | None:
     if not config.me.is_administration_server:
         return None
     try:
-        survey = asyncio.run(survey_servers(config))
+        survey = grpc_event_loop.run(survey_servers(config))
     except ConfigRefused:
         return None
     return evaluate_survey(config.name, survey, has_local_key=find_local_ca(config) is not None)
