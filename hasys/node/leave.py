@@ -95,10 +95,9 @@ async def _remove_from_cluster(config: NodeConfig, on_progress: ProgressCallback
         raise Refused(
             msg(
                 "leave.no_admin_certificate",
-                "{node} has no administrator certificate; run 'hasys member remove {node}' on a server, then "
-                "'hasys uninstall --config {path}' on this machine",
+                "{node} has no administrator certificate; run 'hasys member remove {node} --update-groups' on a "
+                "server, then 'hasys leave' here again",
                 node=name,
-                path=config.path,
             )
         )
     try:

@@ -29,6 +29,7 @@ from hasys.workflows.group_nodes import (
     node_names,
 )
 from hasys.workflows.members import DirectoryFactory, add_member, drain_node, remove_from_groups
+from hasys.workflows.new_node_comparison import describe_breaking_differences
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
@@ -82,6 +83,8 @@ async def replace_member(
     if needs_directory:
         await add_member(client, name, spec, create_directory, on_warning, recreate_directory=True)
         on_registered()
+        if name == old:
+            await _warn_about_fencing(client, name, on_warning)
     try:
         if spec.role != pb.NodeSpec.Observer:
             on_progress(msg("member_workflow.waiting_for_vote", "waiting for {node} to start voting ...", node=name))
@@ -107,7 +110,9 @@ async def replace_member(
             )
         ) from None
     with suppress(NotAMember):  # The command runs on the removed server, and has already waited for the replicas.
-        await _wait_for_replicas(client, name, await list_groups_of_node(client, name), timeout, on_progress)
+        joined = await list_groups_of_node(client, name)
+        await _wait_for_replicas(client, name, joined, timeout, on_progress)
+        await _warn_about_differences(client, name, joined, on_warning)
     if name == old and not needs_directory:
         on_progress(
             msg(
@@ -162,6 +167,7 @@ async def include_node(
     for name, (like_name, priority) in templates.items():
         await edit_group(client, name, add=node, like=like_name, priority=priority)
     await _wait_for_replicas(client, node, groups, timeout, on_progress)
+    await _warn_about_differences(client, node, groups, on_warning)
     on_progress(msg("member_workflow.included", "{groups} can now run on {node}", groups=", ".join(groups), node=node))
 
 
@@ -297,8 +303,40 @@ async def _hand_over(
     for group in groups:
         await edit_group(client, group, add=name, like=old)
     await _wait_for_replicas(client, name, groups, timeout, on_progress)
+
+    async def explain_differences() -> str:
+        if not (differences := await describe_breaking_differences(client, name, groups)):
+            return ""
+        return msg(
+            "member_workflow.successor_differs",
+            "{reason}; {old} stays until you correct or accept the differences",
+            reason=join_texts("; ", differences),
+            old=old,
+        )
+
+    await _wait(explain_differences, timeout, on_progress)
     on_progress(msg("member_workflow.draining", "moving the groups off {node} ...", node=old))
     await drain_node(client, old, "replace")
+
+
+async def _warn_about_differences(
+    client: Client, node: str, groups: Sequence[str], on_warning: ProgressCallback
+) -> None:
+    for difference in await describe_breaking_differences(client, node, groups):
+        on_warning(msg("cli_member.warning", "warning: {message}", message=difference))
+
+
+async def _warn_about_fencing(client: Client, node: str, on_warning: ProgressCallback) -> None:
+    """Warn that a reused name keeps its Fencing object, which is right only if the hardware is the same."""
+    if any(obj.fencing.metadata.name == node for obj in (await client.list("Fencing")).objects):
+        on_warning(
+            msg(
+                "member_workflow.fencing_kept",
+                "warning: Fencing/{node} still addresses the previous machine; if the hardware has changed, correct it "
+                "with 'hasys edit fencing {node}' before {node} joins",
+                node=node,
+            )
+        )
 
 
 # ---------------------------------------------------------------- Waiting
@@ -335,6 +373,7 @@ async def _wait_until_voting(client: Client, name: str, timeout: float) -> None:
                     node=name,
                     state=states.get(name, msg("member_workflow.not_a_member", "not a member")),
                 )
+                + concat("; ", _REPEAT)
             )
         await asyncio.sleep(POLL_SECONDS)
 

@@ -10,13 +10,13 @@ import shlex
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.modules import templates
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import is_condition_met
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_nodes import GroupObjects
+from hasys.workflows.module_preflight import supports_new_features
 from hasys.workflows.modules import PREPARE_TIMEOUT_SECONDS, READY_TIMEOUT_SECONDS, render_requirements
 from hasys.workflows.new_group_node_selection import check_server_requirements
 from hasys.workflows.protect import take_over_on
@@ -97,11 +97,7 @@ async def check_software(client: Client, node: str, plan: NodePreparation) -> No
 async def run_steps(client: Client, node: str, plan: NodePreparation) -> None:
     """Stop and disable the group's services on the node. Raises ``Refused`` if a command fails."""
     # Below this level, a node may be too old to run the steps of 'hasys protect'.
-    if plan.has_own_units and await _cluster_level(client) >= cluster_level.ROUTINE_OPERATIONS:
+    if plan.has_own_units and await supports_new_features(client):
         await take_over_on(client, node, plan.group)
     else:
         await check_server_requirements(client, [node], plan.steps, PREPARE_TIMEOUT_SECONDS)
-
-
-async def _cluster_level(client: Client) -> int:
-    return max(obj.cluster.status.level for obj in (await client.list("Cluster")).objects)

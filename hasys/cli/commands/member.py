@@ -195,7 +195,7 @@ def remove(name: str, update_groups: bool) -> None:
     echo(
         msg(
             "cli_member.removed",
-            "{node} is no longer a member; stop hasys on it and move its directory away",
+            "{node} is no longer a member; if the machine still works, run 'hasys leave' there",
             node=name,
         )
     )

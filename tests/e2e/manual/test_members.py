@@ -27,6 +27,8 @@ from tests.support.lab.environment import lab_or_skip
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 SCREEN = "/root/screen"
+PSQL = "cd /; runuser -u postgres -- psql -Atc"
+HBA = "/etc/postgresql/15/main/pg_hba.conf"
 
 
 class RecordingServers(Servers):
@@ -108,33 +110,61 @@ def test_members(servers: Servers, page: Reader) -> None:
     move_member(servers)
 
 
-def test_working_server_with_databases_is_replaced_by_one_that_lacks_software_at_first(servers: Servers) -> None:
-    software = ["postgresql", "mariadb-server"]
-    servers.create_cluster(software)
+def test_servers_with_databases_are_replaced_while_working_and_after_a_failure(servers: Servers) -> None:
+    def boot(*names: str) -> None:
+        servers.boot(*names, software=["mariadb-server", "postgresql"], native_directories=["/var/lib", "/etc/mysql"])
+
+    def expect_rows(name: str) -> None:
+        assert servers.wait_success(name, "mariadb -Ne 'select id from crm.names'").split() == ["42"]
+        query = f"{PSQL} 'select item from orders where not pg_is_in_recovery()' | grep ."
+        assert servers.wait_success(name, query).split() == ["keyboard"]
+
+    boot("n1", "n2")
+    servers.create_cluster()
     create_orders(servers)
-    listen = "echo -e '[mysqld]\\nbind-address = 0.0.0.0' >/etc/mysql/mariadb.conf.d/90-clients.cnf"
-    run(servers, "n1", f"{listen} && systemctl restart mariadb")
+    servers.write("n1", "/etc/mysql/mariadb.conf.d/90-clients.cnf", "[mysqld]\nbind-address = 0.0.0.0\n")
+    run(servers, "n1", "systemctl restart mariadb")
     run(servers, "n1", "mariadb -e 'create database crm; create table crm.names select 42 as id'")
     run(servers, "n1", "hasys module install mariadb --group crm --set address=192.0.2.125/24 --yes")
     servers.wait_redundant("crm")
-    servers.boot("n4", software=software)
-    servers["n4"].run("mv /etc/postgresql /etc/postgresql.off")
 
+    # The new server first lacks PostgreSQL, and then has another configuration.
+    boot("n4")
+    servers["n4"].run(f"echo 'host all all 0.0.0.0/0 reject' >>{HBA} && mv /etc/postgresql /etc/postgresql.off")
     command = "hasys member replace n1 n4 --address 192.0.2.15"
-    token = run(servers, "n2", f"{command} --timeout 1s", status=4).partition("on n4:")[2].splitlines()[0]
-    run(servers, "n4", token)
+    run(servers, "n4", join_command(run(servers, "n2", f"{command} --timeout 1s", status=4), "n4"))
     assert "install postgresql-15" in refusal(servers, "n2", command)
     assert "n4" not in servers["n2"].run("hasys get groups -o yaml").output
     servers["n4"].run("systemctl is-active mariadb && mv /etc/postgresql.off /etc/postgresql")
+    assert "db may not work on n4" in " ".join(run(servers, "n2", f"{command} --timeout 20s", status=4).split())
+    assert {group["active"] for group in servers.status("n2")["groups"]} == {"n1"}
+    servers["n4"].run(f"sed -i /reject$/d {HBA}")
     assert "replaced n1 with n4" in run(servers, "n2", command)
 
+    # Nothing keeps WAL for the old server, or admits it.
     servers["n1"].power_off()
+    for name in ("n2", "n4"):
+        assert servers.wait_success(name, f"{PSQL} 'select count(*) from pg_replication_slots'").split() == ["0"]
+        servers.wait_success(name, "! grep -rF 192.0.2.11 /etc/postgresql")
     for group in ("db", "crm"):
         servers.wait_redundant(group, "n2")
     servers["n2"].power_off()
-    assert servers.wait_success("n4", "mariadb -Ne 'select id from crm.names'").split() == ["42"]
-    query = "cd /; runuser -u postgres -- psql -Atc 'select item from orders where not pg_is_in_recovery()' | grep ."
-    assert servers.wait_success("n4", query).split() == ["keyboard"]
+    expect_rows("n4")
+
+    # A machine on which Debian has started two empty databases takes the name of the failed server.
+    boot("n3")
+    command = "hasys member replace n2 n2 --address 192.0.2.14"
+    run(servers, "n3", join_command(run(servers, "n4", f"{command} --timeout 1s", status=4), "n2"))
+    run(servers, "n4", command)
+    for group in ("db", "crm"):
+        servers.wait_redundant(group, "n4")
+    servers["n4"].power_off()
+    expect_rows("n3")
+
+
+def join_command(output: str, member: str) -> str:
+    """Return the command that an output tells the user to run on a new member."""
+    return output.partition(f"on {member}:")[2].splitlines()[0]
 
 
 def move_member(servers: Servers) -> None:

@@ -72,6 +72,15 @@ def test_replace_changes_nothing_if_its_arguments_are_wrong(cluster: RealCluster
     assert not (cluster.directory / "n4").exists()
 
 
+def test_replace_under_the_same_name_warns_that_the_fence_agent_is_kept(cluster: RealCluster, tmp_path: Path) -> None:
+    fencing = "apiVersion: hasys/v1\nkind: Fencing\nmetadata: {name: n3}\nspec: {agent: fence_dummy}\n"
+    cluster.run_ok(*cluster.add_args("n3", "--role", "Observer"))
+    cluster.run_ok("apply", "-f", "-", text=fencing)
+    result = cluster.run("member", "replace", "n3", "n3", *cluster.member_options("n3"), "--out", tmp_path / "again")
+    assert has_message(result.stderr, "member_workflow.fencing_kept", node="n3")
+    assert "fence_dummy" in cluster.run_ok("get", "fencing", "n3", "-o", "yaml")
+
+
 def test_add_names_groups_that_will_not_use_the_server(cluster: RealCluster) -> None:
     apply_group(cluster, "web")
     output = cluster.run_ok(*cluster.add_args("n4"))
