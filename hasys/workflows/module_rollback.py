@@ -9,11 +9,14 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
+from hasys.model.service_protection import Handback
 from hasys.modules import templates
 from hasys.modules.definition import Module, PrepareStep, is_condition_met
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import delete_objects
 from hasys.workflows.module_node_commands import PREPARE_TIMEOUT_SECONDS, run_group_operation, run_on_node
+from hasys.workflows.module_upgrade import directory_paths
+from hasys.workflows.replica_metadata_removal import remove_replica_metadata
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -74,14 +77,14 @@ async def give_back(cluster: Client, group: str, objects: Sequence[pb.Object], u
     Once the group has existed, the other nodes hold replicas instead of their own data. The service is then started
     only on one node that has the current data.
     """
-    stored = await find_group(cluster, group)
+    stored, nodes, directories = await find_group(cluster, group), tuple(undo), sorted(directory_paths(objects))
     if stored is not None:
         if any(ref_of(obj).kind in _MANAGED_DATA_KINDS for obj in objects):
             return describe_kept_group(group)
         stop = pb.OperationSpec(type=pb.OperationSpec.Stop, group=group)
         if not stored.status.assignment.stopped:
             await run_group_operation(cluster, stop, PREPARE_TIMEOUT_SECONDS)
-        if any(obj.HasField("replicated_directory") for obj in objects):
+        if directories:
             first, in_sync = next(iter(undo)), (await find_group(cluster, group) or stored).status.directories
             undo = {first if first in in_sync.members or not in_sync.writer else in_sync.writer: undo[first]}
         async for _ in delete_objects(cluster, [Ref("Group", "", group)], PREPARE_TIMEOUT_SECONDS):
@@ -89,13 +92,16 @@ async def give_back(cluster: Client, group: str, objects: Sequence[pb.Object], u
         units = [obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit")]
         undo = {node: [*map(_drop_in_removal, units), *commands] for node, commands in undo.items()}
     failures = [line for node, commands in undo.items() for line in await _run_all(cluster, node, commands)]
-    if failures:
-        return join_texts("\n", failures)
-    return msg(
+    warnings: list[str] = []
+    if stored is not None:
+        handback = Handback(group=group, holder=next(iter(undo)), nodes=nodes, directories=tuple(directories))
+        await remove_replica_metadata(cluster, handback, warnings.append)
+    success = msg(
         "module_install.given_back",
         "the installation was undone; on {names}, the service is as it was before",
         names=", ".join(undo),
     )
+    return join_texts("\n", [*(failures or [success]), *warnings])
 
 
 def describe_kept_group(group: str) -> str:

@@ -135,6 +135,7 @@ def test_failed_installation_gives_the_service_back_and_can_be_repeated(runner: 
         runner.install("--yes")
     assert (unit_state(n1), unit_state(n2)[0]) == (["active", "enabled", "on-abnormal"], "disabled")
     assert not cluster.status()["groups"]
+    n1.run("mariadb-check", "--all-databases")  # This fails if the replica's metadata is left in the data directory.
 
     n1.run("mariadb", "-e", "insert into d.t values (-2)")
     for machine in (n1, n2):

@@ -54,7 +54,9 @@ class Servers(FakeCluster):
         self.bind_address = {"n1": "0.0.0.0", "n2": "127.0.0.1"}
         self.file_system, self.own_address_lines, self.failing = "ext2/ext3", "", ("", "")
         self.history: list[str] = []
-        self.view.nodes.add(name="n1", addresses=["192.0.2.1"])
+        self.metadata_removals: list[str] = []
+        self.view.nodes.add(name="n1", addresses=["192.0.2.1"], state="Ready")
+        self.view.nodes.add(name="n2", state="Ready")
 
     @property
     def group(self) -> pb.Group:
@@ -73,6 +75,8 @@ class Servers(FakeCluster):
         unit = self.units[node]
         if self.failing[0] == node and self.failing[1] in command:
             return 1, ""
+        if "remove-metadata" in command:
+            self.metadata_removals.append(node)
         if "disable --now" in command:
             unit.clear()
         for word, state in (("enable", "enabled"), ("start", "active")):
@@ -225,6 +229,7 @@ def test_failed_group_is_deleted_and_the_service_runs_only_where_the_data_is_cur
         install(servers)
     assert GROUP not in servers.objects
     assert {name: states for name, states in servers.units.items() if states} == {node: {"enabled", "active"}}
+    assert servers.metadata_removals == [*({"n1", "n2"} - {node}), node]
 
 
 def test_database_that_is_still_recovering_at_the_timeout_is_left_alone(
