@@ -36,11 +36,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # A node that joins a group needs an interface for the address.
         "workflows/group_nodes.py",
         "cli/commands/protect/proposal.py", "workflows/unprotect.py",
+        # A module's upgrade replaces the addresses of the remote sites.
+        "workflows/module_upgrade.py",
     ),
     # The agent unmounts a block device that is mounted on the wrong node.
     "SharedDisk": (
         "reconciler/standby_readiness.py", "reconciler/group_teardown.py",
         "cli/commands/protect/proposal.py", "workflows/unprotect.py",
+        "workflows/module_rollback.py",
     ),
     # These three kinds have replicas, which have records, reports, checks and commands of their own.
     "ReplicatedVolume": (
@@ -51,6 +54,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/volumes/",
         "node/volumes/",
         "cli/commands/protect/proposal.py", "workflows/unprotect.py",
+        "workflows/module_rollback.py",
     ),
     "PostgreSQL": (
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
@@ -60,6 +64,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "store/leader/cluster_status_builder.py", "workflows/node_preparation.py",
         "store/leader/placement_input_conversion.py",
         "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
+        "workflows/module_rollback.py", "workflows/module_upgrade.py",
     ),
     "ReplicatedDirectory": (
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
@@ -69,6 +74,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "store/leader/placement_input_conversion.py",
         "store/backup_restore.py", "workflows/group_nodes.py",
         "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
+        "cli/commands/module/plan_summary.py", "workflows/module_upgrade.py",
     ),
     # A drill starts a systemd of its own for units, and a new server must not start them at boot.
     "SystemdUnit": (
@@ -77,7 +83,11 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "resources/orphan_cleanup.py",
         # Packages stop and start units.
         "reconciler/package_upgrades.py", "reconciler/supervision.py",
+        "workflows/module_rollback.py",
     ),
+    # A failed installation of a module keeps a service that is still starting.
+    "Application": ("workflows/module_rollback.py",),
+    "Database": ("workflows/module_rollback.py",),
     # An edit on a node is saved to the store.
     "ConfigFile": (
         "api/server/config_file_edits.py",
