@@ -122,7 +122,8 @@ class ConfigFileDriver(Driver):
         if self._is_watching and not force:
             with anyio.move_on_after(FINAL_SAVE_SECONDS), suppress(HasysError):
                 snapshot = await self._read_file()
-                if snapshot.content is not None and snapshot.digest != snapshot.written_digest:
+                is_edited = snapshot.digest != snapshot.written_digest and snapshot.content != self._desired_content()
+                if snapshot.content is not None and is_edited:
                     await self._validate_and_save_edit(snapshot.content)
         self._is_watching = False
         self._paths.delete_record()

@@ -161,6 +161,15 @@ async def test_edit_just_before_a_graceful_stop_is_published(store: FakeStore, f
     assert (store.object.spec.content, store.path.read_text()) == (stored, "b\n")
 
 
+async def test_stop_saves_nothing_if_the_file_has_the_stored_content(store: FakeStore) -> None:
+    store.set_content("a\n")
+    driver = await store.run_driver()
+    (store.directory / "new").write_text("a\n")  # This file has no record of a write by hasys.
+    (store.directory / "new").replace(store.path)
+    await driver.stop(force=False)
+    assert store.object.metadata.generation == 1
+
+
 async def test_unpublished_edit_is_published_by_next_agent(store: FakeStore) -> None:
     store.set_content("a\n")
     await store.run_driver()
