@@ -67,6 +67,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/module_rollback.py", "workflows/module_upgrade.py",
     ),
     "ReplicatedDirectory": (
+        "api/schema/config_file_start_order.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
         "directories/", "reconciler/package_upgrades.py",
         "node/doctor/", "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
@@ -90,6 +91,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "Database": ("workflows/module_rollback.py",),
     # An edit on a node is saved to the store.
     "ConfigFile": (
+        "api/schema/config_file_start_order.py",
         "api/server/config_file_edits.py",
         "cli/commands/protect/proposal.py",
     ),

@@ -547,3 +547,20 @@ def test_farms_per_node_are_limited(log: CommandLog) -> None:
     assert faulty_fields([one_more], log.machine) == [(f"farm{MAX_INSTANCES_PER_NODE}", "spec.nodes[1].name")]
     assert faulty_fields([last], log.machine) == [], "it is there already"
     assert faulty_fields([one_more], log.machine, removed=[Ref("Group", "", "farm0")]) == []
+
+
+def test_config_file_inside_a_replicated_directory_must_start_after_it(log: CommandLog) -> None:
+    def config_file(path: str, *after: str) -> pb.Object:
+        spec = pb.ConfigFileSpec(path=path, after=after)
+        return pb.Object(config_file=pb.ConfigFile(metadata=pb.Metadata(name="file", group="web"), spec=spec))
+
+    directory = pb.Object()
+    directory.replicated_directory.metadata.CopyFrom(pb.Metadata(name="data", group="web"))
+    directory.replicated_directory.spec.path = "/srv/app"
+    log.must_put(group("web", "n1", "n2"), config_file("/srv/app/settings"))
+    assert faulty_fields([directory], log.machine) == [("data", "spec.path")]
+    assert faulty_fields([directory], log.machine, [Ref("ConfigFile", "web", "file")]) == []
+    ordered = [directory, delay("between", after=["data"]), config_file("/srv/app/settings", "between")]
+    assert faulty_fields(ordered, log.machine) == []
+    log.must_put(*ordered)
+    assert faulty_fields([config_file("/srv/app/settings")], log.machine) == [("file", "spec.path")]

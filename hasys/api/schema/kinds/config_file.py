@@ -4,11 +4,22 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds.base import Column, ResourceKind
+from hasys.api.schema.config_file_start_order import check_config_file_start_order
+from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.api.schema.field_rules import Problem
+    from hasys.api.schema.post_apply_state_checks import PendingState
+
+
+def _check_against_state(ref: Ref, file: pb.ConfigFile, state: PendingState) -> Iterator[Problem]:
+    yield from state.check_no_conflicting_claims(ref, file)
+    yield from check_config_file_start_order(ref, state)
 
 
 def _required_cluster_level(file: pb.ConfigFile) -> tuple[str, int] | None:
@@ -43,7 +54,7 @@ KIND = ResourceKind[pb.ConfigFile](
     level=9,
     feature_level=_required_cluster_level,
     check_spec=_check_spec,
-    check_in_state=lambda ref, file, state: state.check_no_conflicting_claims(ref, file),
+    check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_config_file", "the file could differ between nodes"),
     claims=lambda file: {"path": file.spec.path},
     editable=("reload.timeout",),

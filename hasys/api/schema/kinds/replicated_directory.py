@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.config_file_start_order import check_config_file_start_order
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.api.schema.string_formats import is_system_path
 from hasys.model import cluster_level
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 def _check_against_state(ref: Ref, directory: pb.ReplicatedDirectory, state: PendingState) -> Iterator[Problem]:
     yield from state.check_no_mount_conflict(ref, directory, "spec.path")
     yield from state.check_node_in_group(ref, directory.spec.first_copy, "spec.firstCopy")
+    yield from check_config_file_start_order(ref, state)
 
 
 def _required_cluster_level(directory: pb.ReplicatedDirectory) -> tuple[str, int] | None:
