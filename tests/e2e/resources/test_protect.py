@@ -122,7 +122,7 @@ def test_failed_attempts_leave_the_service_running_and_the_other_node_untouched(
     notes.shell("n1", "systemctl restart notes")
     notes.add(own_address, "one")
     notes.shell("n2", "mv /opt/notes.py /opt/elsewhere.py")
-    notes.shell("n2", "systemd-run -p StandardOutput=file:/srv/notes/all sleep infinity")
+    notes.shell("n2", "setsid --fork sleep 600 >>/srv/notes/all 2>&1 </dev/null")
 
     refusal = notes.hasys("n1", notes.protect, fails=True)
     assert "/etc/default/notes:1" in refusal
