@@ -35,6 +35,7 @@ from hasys.placement.operations import DRILL_COMMAND_PREFIX
 from hasys.resources.dns_name import dns_query_and_update_client
 from hasys.resources.load_balancer.driver import DRAINING_MESSAGE
 from hasys.resources.postgresql import control_data, remote_primary_queries, settings, user_replication_slot_tracker
+from hasys.resources.systemd_unit.unit_checks_and_drop_in import render_drop_in
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -128,3 +129,7 @@ def test_markers_in_other_systems_are_still_recognized() -> None:
     assert unit_files._HEADER.match("# Written by hasys (0a1b2c), anew at each upgrade\n")
     assert dns_query_and_update_client._STAMP.fullmatch("hasys: history=1 epoch=2 node=n1")
     assert restored_ruleset_detection._RECORD.search('comment "hasys origin boot 7"')
+
+
+def test_drop_in_names_its_group_in_the_form_that_its_removal_recognizes() -> None:
+    assert " the group web decides " in render_drop_in("web", "web.service.d/hasys.holder", "", [])

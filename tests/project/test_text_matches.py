@@ -29,11 +29,13 @@ TOKENS = frozenset({
     "# Written by hasys \\((\\w+)\\).*\\n", "# plan: ", "hasys drill ", "it drains", "not used here",
     'prefix "hasys"', "# hasys starts and stops this cluster", "# previous mode: manual\n", "hasys slots: ",
     "^# hasys (?:clients )?begin.*?^# hasys (?:clients )?ends?$|^",
+    " the group {} decides ",
     "hasys leaves: ", '{"processes": true}', "it is brought up to date", "hasys: ",
 })  # fmt: skip
 """Strings with a fixed form. tests/compatibility/test_tokens.py pins those that are stored or sent."""
 FOREIGN_TEXT = frozenset({
     "PRIVATE KEY-----",
+    "diversion ", "installed ",
     "Error: ", "No such file or directory", "^\\s*chain in_(\\S+) \\{", "elements = {", "scope global",
     ' "(?:[^"\\\\]|\\\\.)*"?                                      # a', "Failed to", "No such resource", "Cancel ",
     "connection {", "error|fatal|emerg|panic|fail|cannot|can't|could not|unable|d",
