@@ -122,7 +122,7 @@ def _is_shutdown_pending(start_marker: Path) -> bool:
             return True
     # logind waits for inhibitors, such as that of unattended-upgrades, before systemd begins to stop.
     logind = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
-    is_preparing = _query("busctl", "--timeout=5", "get-property", *logind, "PreparingForShutdown") == "b true"
+    is_preparing = _query("busctl", "--timeout=5", "get-property", *logind, "PreparingForShutdown").endswith("true")
     return is_preparing or _query("systemctl", "is-system-running") == "stopping"
 
 
