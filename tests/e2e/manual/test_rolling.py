@@ -1,4 +1,4 @@
-"""Reboot all members of a PostgreSQL cluster with ``hasys rolling``, and stop the database in maintenance mode."""
+"""Reboot all members with ``hasys rolling``, and stop PostgreSQL in maintenance mode."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import pytest
 from hasys.lab.shell import LabError, until
 from tests.e2e.manual.images import Images
 from tests.e2e.manual.servers import Servers
+from tests.e2e.manual.web_cluster import WEB
 from tests.support.lab.environment import lab_or_skip
 from tests.support.messages import has_message
 
@@ -57,6 +58,32 @@ def _run_to_the_end(servers: Servers, name: str, arguments: str) -> list[str]:
     finally:
         print(servers[name].run("cat /root/log; journalctl -o cat -u hasys-rolling").output)
     return booted
+
+
+def test_two_nodes_without_a_witness_continue_after_ctrl_c(images: Images) -> None:
+    """The cluster has no quorum during each reboot. The command restarts hasys, as an upgrade of its package does."""
+    with lab_or_skip() as lab:
+        servers = Servers(lab, images)
+        servers.boot("n1", "n2")
+        servers.follow("guides/two-nodes.md", "Create the cluster")
+        servers.follow("tutorial/first-cluster.md", "Start a web server")
+        servers.wait_success("n1", "hasys rolling --dry-run --reboot")
+        command = "echo run >>/root/runs; timeout 200 sh -c 'until [ -e /root/go ]; do sleep 1; done' && hasys renew"
+        for name in ("n1", "n2"):
+            servers.write(name, "patch", command)
+        servers["n1"].run("touch go; systemd-run --unit typed hasys rolling --reboot -- sh /root/patch")
+        servers.wait_success("n2", "test -e runs")
+        servers["n1"].run("systemctl kill --signal=INT typed")
+        servers.wait_success("n1", "! systemctl is-active typed")
+        stopped = servers["n1"].run("hasys rolling --status", check=False)
+        assert stopped.status == 1
+        assert has_message(stopped.output, "cli_rolling.advice_node", node="n2")
+        assert has_message(servers["n1"].run("hasys rolling -- true", check=False).output, "cli_rolling.unfinished")
+
+        servers["n2"].run("touch go")
+        assert _run_to_the_end(servers, "n1", "--continue") == ["n2", "n1"]
+        assert [machine.run("cat runs").output.strip() for machine in servers.machines.values()] == ["run", "run"]
+        servers.wait_page(WEB, "Hello from n2")
 
 
 def test_run_survives_the_reboot_of_its_own_machine(servers: Servers) -> None:
