@@ -12,7 +12,15 @@ const getNames = (actions: { name: string }[]) => actions.map((action) => action
 
 test('a running group offers switchover first, and a forced failover requires typing its name', () => {
   const actions = getActionsForGroup({})
-  expect(getNames(actions)).toEqual(['switchover', 'drill', 'pause', 'maintenance', 'stop', 'force', 'resolve'])
+  expect(getNames(actions)).toEqual([
+    'switchover',
+    'drill',
+    'pause',
+    'maintenance',
+    'stop',
+    'force',
+    'resolve',
+  ])
   expect(actions[0]?.choices).toEqual(['', 'n2'])
   expect(actions.find((action) => action.name === 'force')).toMatchObject({
     confirmationText: 'web',

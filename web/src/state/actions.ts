@@ -27,7 +27,14 @@ export interface Action {
 }
 
 /** The actions that most users want when they are available. */
-export const PRIMARY_ACTIONS: readonly string[] = ['start', 'retry', 'resume', 'endMaintenance', 'switchover', 'undrain']
+export const PRIMARY_ACTIONS: readonly string[] = [
+  'start',
+  'retry',
+  'resume',
+  'endMaintenance',
+  'switchover',
+  'undrain',
+]
 
 /** Return the actions available for a group, with the most likely one first. */
 export function getGroupActions(view: GroupView): Action[] {
