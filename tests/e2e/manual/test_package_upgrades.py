@@ -76,7 +76,8 @@ def _assert_clean(servers: Servers, name: str) -> None:
 
 def _start_paused_upgrade(servers: Servers, name: str, build: int, first: str = "true") -> None:
     """Start apt as the unit ``upgrade``, and return once the package's postinst waits for /run/continue."""
-    servers[name].run(f'rm -f /run/paused /run/continue; sh repack {build} "{first}; {PAUSE}"')
+    line = f"[ -e /run/paused ] || {{ {first}; {PAUSE}; }}"  # debconf runs the script again from its beginning.
+    servers[name].run(f'rm -f /run/paused /run/continue; sh repack {build} "{line}"')
     servers[name].run(f"systemd-run --collect --unit upgrade sh -c '{APT} >/root/apt.log 2>&1'")
     servers.wait_success(name, "test -e /run/paused")
 
