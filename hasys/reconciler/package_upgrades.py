@@ -113,8 +113,8 @@ class PackageUpgrade:
             self._on_message(
                 msg(
                     "package_hook.changes_kept",
-                    "the changes to {path} ({names}) were not applied, because {group} does not run on this node. They "
-                    "are in {location}; if you need them, copy them to the Active",
+                    "the changes to {path} ({names}) were not applied, because this node was a Standby of {group}. "
+                    "They are in {location}; if you need them, copy them to the Active",
                     path=directory.path,
                     names=", ".join([*sorted(changed)[:5], *["..."] * (len(changed) > 5)]),
                     group=directory.group,
