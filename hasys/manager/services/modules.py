@@ -64,7 +64,8 @@ def validate_and_render_command(module: Module, request: pb.MakeRequest) -> pb.M
     is_complete = True
     for parameter in module.parameters:
         if is_condition_met(parameter.when, answers):
-            answer = answers[parameter.name] = request.answers.get(parameter.name, "").strip()
+            fallback = parameter.default if parameter.advanced and not _needs_autodetection(parameter) else ""
+            answer = answers[parameter.name] = request.answers.get(parameter.name, "").strip() or fallback
             if not answer and _needs_autodetection(parameter):
                 is_complete = False
                 continue

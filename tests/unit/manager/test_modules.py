@@ -29,6 +29,13 @@ def _render(**answers: str) -> pb.Made:
     return validate_and_render_command(builtin_modules()["mariadb"], request)
 
 
+def test_request_may_omit_the_advanced_parameters() -> None:
+    request = pb.MakeRequest(module="mariadb", group="db", nodes=["n1", "n2"])
+    request.answers.update({"address": "192.0.2.9/24", "data": "directory", **DISCOVERED})
+    result = validate_and_render_command(builtin_modules()["mariadb"], request)
+    assert (dict(result.faults), result.text) == ({}, _render(**request.answers).text)
+
+
 def test_answers_are_rendered_as_manifest_with_preparation_steps() -> None:
     result = _render(address=" 192.0.2.9/24 ", **DISCOVERED)
     assert len(load([("text", result.text)]).objects) == 6
