@@ -13,6 +13,7 @@ from hasys.api.schema.kinds import MEMBER_KINDS, Ref, copy_object, metadata, ref
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.protected_paths import is_within
 from hasys.modules import templates
 from hasys.modules.definition import Module
 from hasys.v1 import objects_pb2 as pb
@@ -71,7 +72,7 @@ def directory_paths(objects: Iterable[pb.Object]) -> set[str]:
     return {obj.replicated_directory.spec.path for obj in objects if obj.HasField("replicated_directory")}
 
 
-def unversioned(obj: pb.Object) -> pb.Object:
+def _unversioned(obj: pb.Object) -> pb.Object:
     """Return a copy of a stored object that can be applied even if the object's status changes in between."""
     result = copy_object(obj)
     metadata(result).resource_version = 0
@@ -95,6 +96,32 @@ def merge_objects(definition: Module, rendered: Sequence[pb.Object], stored: Sto
         else:
             _keep_member_settings(obj, stored.members.get(ref_of(obj)), {ref.name for ref in kept})
     return MergedObjects(objects, list(kept.values()), [ref for ref in others if ref not in kept])
+
+
+def additions_to_apply(objects: Sequence[pb.Object], obsolete: Sequence[Ref], stored: StoredGroup) -> list[pb.Object]:
+    """Return the user's objects that must be applied together with the module's ``objects``.
+
+    These are the ones whose start order changes, or all of them if the upgrade prunes ``obsolete`` objects. A
+    ConfigFile must start after a new directory that contains it, and nothing can start after a deleted directory.
+    """
+    covered = {*obsolete, *map(ref_of, objects)}
+    deleted = {ref.name for ref in obsolete if ref.kind == "ReplicatedDirectory"}
+    added = [
+        obj.replicated_directory
+        for obj in objects
+        if obj.HasField("replicated_directory") and ref_of(obj) not in stored.members
+    ]
+    result = []
+    for original in (obj for ref, obj in stored.members.items() if ref not in covered):
+        obj = _unversioned(original)
+        if (resource := unwrap_resource(obj)) is not None:
+            resource.spec.after[:] = [name for name in resource.spec.after if name not in deleted]
+        if obj.HasField("config_file"):
+            file = obj.config_file.spec
+            file.after.extend(item.metadata.name for item in added if is_within(file.path, item.spec.path))
+        if obsolete or obj != _unversioned(original):
+            result.append(obj)
+    return result
 
 
 async def check_changed_monitors(cluster: Client, objects: Iterable[pb.Object], stored: StoredGroup) -> None:

@@ -258,13 +258,16 @@ def _render(
 
 
 async def manifests_to_apply(cluster: Client, plan: InstallPlan) -> Manifests:
-    """Return the objects of a plan. If it deletes any, add all the others of the group, which pruning must keep."""
+    """Return the objects of a plan, and for an upgrade the current state of the user's objects that it affects."""
     manifests = load_manifest(plan.definition, plan.manifest)
-    if plan.obsolete:
-        stored = await module_upgrade.fetch_stored_group(cluster, plan.obsolete[0].group)
-        covered = {*plan.obsolete, *map(ref_of, manifests.objects)}
-        manifests.objects += [module_upgrade.unversioned(o) for ref, o in stored.members.items() if ref not in covered]
+    if plan.is_upgrade:
+        stored = await module_upgrade.fetch_stored_group(cluster, _group_name(manifests))
+        manifests.objects += module_upgrade.additions_to_apply(manifests.objects, plan.obsolete, stored)
     return manifests
+
+
+def _group_name(manifests: Manifests) -> str:
+    return next(ref.name if ref.kind == "Group" else ref.group for ref in map(ref_of, manifests.objects))
 
 
 async def validate_plan(cluster: Client, plan: InstallPlan, timeout: float) -> None:
@@ -292,7 +295,7 @@ async def execute_install(
     If an installation fails or is interrupted, the service is given back as it was, and the error says what was done.
     """
     manifests = load_manifest(plan.definition, plan.manifest)
-    group = next(ref.name if ref.kind == "Group" else ref.group for ref in map(ref_of, manifests.objects))
+    group = _group_name(manifests)
 
     async def apply() -> None:
         request = await manifests_to_apply(cluster, plan)

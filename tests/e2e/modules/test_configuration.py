@@ -18,11 +18,16 @@ from tests.support.lab.instrumented import Cluster
 
 pytestmark = pytest.mark.timeout(600)
 SERVER_FILE = "/etc/mysql/mariadb.conf.d/50-server.cnf"
-OWN_MONITOR = """\
+OWN_OBJECTS = """\
 apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: own, group: mariadb}
 spec: {mount: {paths: [/var/lib/mysql]}}
+---
+apiVersion: hasys/v1
+kind: ConfigFile
+metadata: {name: own-settings, group: mariadb}
+spec: {path: /etc/mysql/conf.d/own.cnf, content: "[mysqld]\\nmax_connections = 66\\n"}
 """
 TCP_MONITOR = """\
 apiVersion: hasys/v1
@@ -104,7 +109,7 @@ def test_upgrade_replicates_the_configuration_of_the_active_and_keeps_added_obje
     n1, n2 = map(cluster.machine, cluster.nodes)
     runner.install("--set", "config=local", "--set", "check-address=no", "--yes")
     runner.begin()
-    cluster.apply(OWN_MONITOR)
+    cluster.apply(OWN_OBJECTS)
     runner.strike("move")
     bind(n1, "127.0.0.1")
     upgrade = ("module", "upgrade", runner.group, "--yes", "--set")
@@ -113,6 +118,7 @@ def test_upgrade_replicates_the_configuration_of_the_active_and_keeps_added_obje
     runner.whole()
     assert runner.active == "n2"
     assert (runner.strike("power").lost, runner.active) == (0, "n1")
+    assert n1.run("mariadb", "-NBe", "select @@max_connections").strip() == "66"
 
     print(n1.run(*cluster.command(*upgrade, "config=local"), timeout=PROGRESS))
     runner.served()

@@ -288,6 +288,21 @@ def test_upgrade_that_adds_the_configuration_restarts_the_group_on_the_active(se
     assert (CONFIG in servers.objects, servers.history) == (True, ["Stop", "apply", "Start n2"])
 
 
+def test_added_config_file_starts_after_the_configuration_directory_while_that_exists(servers: Servers) -> None:
+    install_and_run_on(servers, "n1", {"config": "local"})
+    for name, path in (("inside", "/etc/mysql/own.cnf"), ("outside", "/etc/mysql-router.conf")):
+        servers.put(pb.ConfigFile(metadata=pb.Metadata(name=name, group="db"), spec=pb.ConfigFileSpec(path=path)))
+
+    def dependencies() -> list[list[str]]:
+        files = (servers.objects[Ref("ConfigFile", "db", name)].config_file for name in ("inside", "outside"))
+        return [list(file.spec.after) for file in files]
+
+    install(servers, is_upgrade=True)
+    assert dependencies() == [["db-config"], []]
+    install(servers, {"config": "local"}, is_upgrade=True)
+    assert dependencies() == [[], []]
+
+
 def test_upgrade_is_refused_if_its_monitor_would_restart_a_running_service(servers: Servers) -> None:
     install_and_run_on(servers, "n2")
     servers.monitor_errors["n2"] = "cannot connect"

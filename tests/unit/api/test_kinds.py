@@ -92,7 +92,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # An edit on a node is saved to the store.
     "ConfigFile": (
         "api/schema/config_file_start_order.py",
-        "api/server/config_file_edits.py",
+        "api/server/config_file_edits.py", "workflows/module_upgrade.py",
         "cli/commands/protect/proposal.py",
     ),
     # A replicated directory must know whether NFS exports it.
