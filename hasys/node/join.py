@@ -123,15 +123,25 @@ class JoinAttempt:
             )
         cluster_dir = self._cluster_dir_for(introduction)
         for directory in (cluster_dir / introduction.member, cluster_dir / "client"):
-            if directory.exists() and not _is_from_unfinished_attempt(directory):
+            if not directory.exists() or _is_from_unfinished_attempt(directory):
+                continue
+            if (cluster_dir / "ca").exists() and not any(cluster_dir.glob("*/node.yaml")):
                 raise Refused(
                     msg(
-                        "join.already_configured",
-                        "{path} already exists, so this machine was set up before; run 'hasys leave' to remove "
-                        "it from its cluster, or 'hasys init --undo' if that cluster was created by mistake",
-                        path=directory,
+                        "join.leftover_directory",
+                        "{path} still has the keys of an earlier member; move it away with 'mv {path} {path}.old', and "
+                        "run this command again",
+                        path=cluster_dir,
                     )
                 )
+            raise Refused(
+                msg(
+                    "join.already_configured",
+                    "{path} already exists, so this machine was set up before; run 'hasys leave' to remove "
+                    "it from its cluster, or 'hasys init --undo' if that cluster was created by mistake",
+                    path=directory,
+                )
+            )
         ports_in_use = [
             endpoint(a, port) for a in introduction.addresses for port in introduction.ports if is_port_in_use(a, port)
         ]

@@ -178,6 +178,17 @@ def test_existing_files_are_not_overwritten(hasys: Run, joinable: JoinableCluste
     assert list((tmp_path / "second").iterdir()) == [tmp_path / "second" / "client"]
 
 
+def test_ca_that_leave_has_kept_is_named_and_not_overwritten(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path
+) -> None:
+    [token], home = joinable.invite("n2"), tmp_path / "second"
+    for name in ("ca", "client"):
+        (home / name).mkdir(parents=True)
+    assert has_message(hasys("join", token, "--home", home).stderr, "join.leftover_directory", path=home)
+    home.rename(tmp_path / "second.old")
+    assert hasys("join", token, "--home", home, "--no-ca").exit_code == 0
+
+
 @proves("T39")
 def test_token_is_revoked_by_newer_token_and_expires_after_an_hour(
     hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
