@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import Resource, resource_kind, unwrap, unwrap_resource, wrap
+from hasys.api.schema.kinds import Resource, resource_kind, unwrap_resource, wrap
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.config.member_conversion import member_from_proto
@@ -49,7 +49,7 @@ class GroupObjects:
         """Return copies without their status, which can be applied."""
         objects = [wrap(self.group), *map(wrap, self.resources)]
         for obj in objects:
-            unwrap(obj).ClearField("status")
+            getattr(obj, str(obj.WhichOneof("kind"))).ClearField("status")
         return objects
 
 

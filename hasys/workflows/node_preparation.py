@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
 from hasys.modules import templates
-from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import is_condition_met
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_nodes import GroupObjects
@@ -73,6 +72,8 @@ def plan_preparation(objects: GroupObjects) -> NodePreparation:
 
 
 def _add_module_commands(plan: NodePreparation, module: pb.Module) -> None:
+    from hasys.modules.builtin import builtin_modules  # It needs cryptography, which the standalone client lacks.
+
     definition = builtin_modules().get(module.name)
     if definition is None:
         plan.skipped_module = module.name
