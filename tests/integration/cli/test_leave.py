@@ -98,7 +98,7 @@ def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(cluster: Re
     cluster.kill("n2")
     drop_in_dir = tmp_path / "none" / "hasys-real-n2-agent.service.d"
     drop_in_dir.mkdir(parents=True)  # As ``systemctl edit`` does.
-    assert has_message(cluster.run_ok(*args), "leave.removed_except_ca")
+    assert has_message(cluster.run_ok(*args), "leave.removed_ca_kept")
     assert not (cluster.directory / "n2").exists()
     assert not drop_in_dir.exists()
 

@@ -31,10 +31,11 @@ def test_join_suggests_a_first_group_only_if_there_is_none(groups: list[str], mo
     monkeypatch.setattr("hasys.api.client.Client", client)
     monkeypatch.setattr("hasys.api.client.from_node_config", lambda config: None)
     monkeypatch.setattr("hasys.node.post_join_cluster_summary.replace", lambda context, **changes: context)
-    config: Any = SimpleNamespace(cluster="shop")
+    config: Any = SimpleNamespace(cluster="shop", name="n3", me=SimpleNamespace(runs_groups=True))
     summary = wait_for_cluster(config)
     assert has_message(summary, "join.cluster_ready", cluster="shop")
     assert has_message(summary, "join.next_step") == (not groups)
+    assert has_message(summary, "join.groups_without_node", node="n3", groups="web") == bool(groups)
 
 
 def test_hints_pass_the_required_config_option_to_install() -> None:
