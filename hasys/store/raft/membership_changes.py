@@ -63,8 +63,10 @@ class MembershipChanger:
         if existing is not None:
             existing.check_role_and_site_unchanged(member)
             return self._append_change(members.with_addresses(member))
-        if members.learners and member.is_voter:
-            joining = ", ".join(sorted(members.learners))
+        # A restore or site takeover turns dead voters into learners, which must not block their own replacements.
+        learners = members.learners & self._heartbeats.live_voters() if members.generation else members.learners
+        if learners and member.is_voter:
+            joining = ", ".join(sorted(learners))
             raise Refused(
                 msg(
                     "raft.learner_behind",
