@@ -97,8 +97,8 @@ def offer_forced_start(group: Group, view: ClusterView) -> str:
         )
 
     node = max(usable, key=rank)
-    mixture = " --accept-mixture" if directory_replica_eligibility.is_inconsistent(node, group) else ""
-    command = f"hasys failover {group.name} --force --accept-loss{mixture} --to {node}"
+    extra_flag = " --accept-mixture" if directory_replica_eligibility.is_inconsistent(node, group) else ""
+    command = f"hasys failover {group.name} --force --accept-loss{extra_flag} --to {node}"
     if absent := [other for other in group.nodes_by_priority if other not in ready]:
         return "; " + msg(
             "placement.restore_awaits_nodes",

@@ -7,7 +7,6 @@ version, so a rebuild needs space only for the differences.
 from __future__ import annotations
 
 import os
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -58,7 +57,7 @@ def reset_replica(settings: Settings, run_dir: Path) -> None:
 
 
 def _quarantine_metadata(metadata_dir: Path, origin: Origin, quarantine: Quarantine) -> None:
-    target = metadata_dir / f"kept-metadata-{time.time_ns():x}"
+    target = metadata_dir / f"kept-metadata-{os.urandom(4).hex()}"
     entries = [entry for entry in metadata_dir.iterdir() if not entry.name.startswith(_REUSABLE_PREFIXES)]
     target.mkdir(mode=0o700)
     for entry in sorted(entries, key=lambda entry: entry.name == "notes"):  # Until it moves, no worker uses the rest.
