@@ -15,6 +15,7 @@ from pathlib import Path
 
 from hasys.api.client import Client, from_node_config
 from hasys.api.client.context import targets_of
+from hasys.api.schema.errors import NotAMember
 from hasys.config import DNS_LABEL, Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
@@ -28,6 +29,7 @@ from hasys.node.member_machine_verification import filter_local_addresses, load_
 from hasys.node.new_member import NewMember, create_member_dir
 from hasys.store import backup_restore, log_replacement
 from hasys.store.backup_restore import Backup
+from hasys.util import grpc_event_loop
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import store_pb2
@@ -198,7 +200,7 @@ def rejoin(config: NodeConfig, on_progress: ProgressCallback, on_warning: Progre
     A voter gives up its log only if a leader lists it as a member that does not vote yet, as it does after a restore.
     """
     if config.etcd is None and config.me.has_store:
-        members = asyncio.run(_fetch_restored_members(config))
+        members = grpc_event_loop.run(_fetch_restored_members(config))
         if next(view.state for view in members if view.name == config.name) in _VOTING_STATES:
             on_progress(
                 msg("restore.already_rejoined", "{node} already votes in the cluster; nothing to do", node=config.name)
@@ -216,7 +218,8 @@ async def _fetch_restored_members(config: NodeConfig) -> Sequence[api.MemberView
     """Return the members according to the restored cluster. Raise ``Refused`` unless this member belongs to it."""
     local = await asyncio.to_thread(log_replacement.read_local_log, config)
     peers = [m for m in dict.fromkeys((*local.members, *config.members)) if m.is_voter and m.name != config.name]
-    answers = [answer for answer in await asyncio.gather(*(_query_members(config, m) for m in peers)) if answer]
+    results = await asyncio.gather(*(_query_members(config, m) for m in peers))
+    answers = [result for result in results if result is not None]
     if not answers:
         raise Refused(
             msg(
@@ -230,9 +233,10 @@ async def _fetch_restored_members(config: NodeConfig) -> Sequence[api.MemberView
         raise Refused(
             msg(
                 "restore.member_not_in_backup",
-                "{node} is not a member of the restored cluster; run 'hasys leave' here, and then add this machine "
-                "again with 'hasys member add'",
+                "{node} is not a member of the restored cluster; run 'hasys member add {node} --address {address}' on "
+                "the restored server, and then repeat this command",
                 node=config.name,
+                address=",".join(config.me.addresses),
             )
         )
     for state in ("Joining", *_VOTING_STATES) if config.me.is_voter else by_state:
@@ -249,13 +253,19 @@ async def _fetch_restored_members(config: NodeConfig) -> Sequence[api.MemberView
     )
 
 
-async def _query_members(config: NodeConfig, server: Member) -> Sequence[api.MemberView]:
-    """Return the members according to the leader that ``server`` follows, or none if it has no leader."""
+async def _query_members(config: NodeConfig, server: Member) -> Sequence[api.MemberView] | None:
+    """Return the members according to the leader that ``server`` follows, or None if it has no leader.
+
+    The result is empty if the server does not know this member.
+    """
     context = replace(from_node_config(config), servers=targets_of([server]), patience=_QUERY_TIMEOUT_SECONDS)
-    with suppress(HasysError, TimeoutError):
+    try:
         async with Client(context) as client, asyncio.timeout(_QUERY_TIMEOUT_SECONDS):
             return (await client.members()).members
-    return ()
+    except NotAMember:
+        return ()
+    except (HasysError, TimeoutError):
+        return None
 
 
 def _stop_member(config: NodeConfig) -> None:
@@ -278,7 +288,7 @@ def _start_member(config: NodeConfig, on_progress: ProgressCallback, on_warning:
     else:
         systemd_unit_installer.install_service(config.path, start=True, on_progress=on_progress, on_warning=on_warning)
     if config.me.is_voter and config.etcd is None:
-        asyncio.run(_wait_until_voting(config))
+        grpc_event_loop.run(_wait_until_voting(config))
     on_progress(msg("restore.member_running", "{node} is running in the restored cluster", node=config.name))
 
 
@@ -286,7 +296,7 @@ async def _wait_until_voting(config: NodeConfig) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(VOTE_TIMEOUT_SECONDS):
             while True:
-                views = await _query_members(config, config.me)
+                views = await _query_members(config, config.me) or ()
                 if any(view.name == config.name and view.state in _VOTING_STATES for view in views):
                     return
                 await asyncio.sleep(_POLL_SECONDS)

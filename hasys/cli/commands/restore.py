@@ -105,7 +105,8 @@ def _confirm(plan: RestorePlan, yes: bool) -> None:
         warn(
             msg(
                 "cli_restore.lost_members",
-                "warning: these members are not in the backup and must be added again: {names}",
+                "warning: these members are not in the backup and may have the newest data, so add them again before "
+                "you force a group to start (see 'hasys docs backup'): {names}",
                 names=", ".join(plan.lost_members),
             )
         )

@@ -10,6 +10,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 FILES = "/srv/files"
 DATA = "/var/lib/postgresql/15/main"
 WAL, TABLESPACE = "/srv/wal", "/srv/tablespace"
+BASE_BACKUP = "/usr/lib/postgresql/15/bin/pg_basebackup"
 MOVE_ORDERS = "alter table orders set tablespace fast"
 LOCAL_PSQL = "cd / && runuser -u postgres -- psql -At -v ON_ERROR_STOP=1"
 CLIENT_PSQL = "PGPASSWORD=secret PGCONNECT_TIMEOUT=5 psql -h 192.0.2.120 -U app shop -At -c"
@@ -138,6 +139,39 @@ def test_restore_without_the_first_server_and_on_new_machines(servers: Servers, 
     _expect_orders(servers, "n1", "keyboard", "mouse")
 
 
+@pytest.mark.page("guides/backup.md", "Restore a backup that is older than a member")
+def test_restore_finds_the_newest_replica_on_a_replacement_server(servers: Servers, page: Reader) -> None:
+    _create_groups(servers)
+    _wait_redundant(servers)
+    n2, w = servers["n2"], servers["w"]
+    n2.run("hasys backup shop.backup")
+    _make_n1_outdated(servers, "mouse")
+    servers.boot("n4", software=["postgresql"], native_directories=["/srv"])
+    n4, replace = servers["n4"], "hasys member replace n1 n4 --address 192.0.2.15"
+    n4.run(f"mkdir {FILES}")
+    n4.run(n2.run(f"{replace} --timeout 1s", check=False).output.partition("on n4:")[2].splitlines()[0])
+    n2.run(replace)
+    _wait_redundant(servers, "n2")
+    n2.run("systemctl disable hasys-shop-n2")
+    servers.type("n2", "reboot")
+    servers.wait_success("n4", f"{CLIENT_PSQL} 'select 1' && grep ' {FILES} fuse' /proc/mounts")
+    _order(servers, "cable", "n4")
+    n4.run("systemctl stop hasys-shop-n4")
+    w.run("systemctl stop hasys-shop-w")
+
+    assert "may have the newest data" in n2.run("hasys restore shop.backup --yes").output
+    w.run("hasys restore --rejoin")
+    page.run_through("hasys restore --rejoin")
+    page.run_through("hasys member include", status=4)
+    assert n2.run("hasys member include n4 files --timeout 10s", check=False).status == 4
+    for group in ("db", "files"):
+        _wait_status(servers, "n2", f"hasys failover {group} --force --accept-loss --to n4")
+    n2.run("hasys failover files --force --accept-loss --to n4")
+    page.run_rest()
+    _wait_redundant(servers, "n2")
+    _expect_orders(servers, "n4", "cable", "keyboard", "mouse")
+
+
 @pytest.mark.page("guides/rebuild-a-replica.md")
 def test_rebuild(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", software=["postgresql"], native_directories=["/srv"])
@@ -146,7 +180,8 @@ def test_rebuild(servers: Servers, page: Reader) -> None:
     n1.run(f"{LOCAL_PSQL} -c \"create user app password 'secret'\" -c 'create database shop owner app'")
     n1.run(f"{LOCAL_PSQL} shop -c 'set role app' -c \"create table orders as select 'keyboard' as item\"")
     n2.run(f"pg_ctlcluster 15 main stop && mv {DATA}/pg_wal {WAL} && ln -s {WAL} {DATA}/pg_wal")
-    n2.run("pg_ctlcluster 15 main start")
+    n2.run(f"mv {DATA} /srv/disk && mkdir -m 700 {DATA} /srv/disk/lost+found")
+    n2.run(f"echo '/srv/disk {DATA} none bind' >>/etc/fstab && mount {DATA} && pg_ctlcluster 15 main start")
     n2.run(f"{LOCAL_PSQL} -c \"create table notes as select 'only on n2' as note\"")
     Reader(servers, "tutorial/first-database.md").run_only("hasys new postgresql")
     _wait_status(servers, "n1", "hasys replica rebuild db n2")
@@ -172,5 +207,20 @@ def test_rebuild(servers: Servers, page: Reader) -> None:
     n1.run("hasys replica rebuild db n2 --yes")
     servers.wait_redundant("db")
     n2.run(f"test $(readlink {DATA}/pg_wal) = {WAL} && ls {DATA}.quarantine/*/tablespace-*/PG_15_*")
+    _cut_power_during_rebuild(servers)
     n1.run("hasys switchover db --to n2")
     assert n1.run(f"{CLIENT_PSQL} 'select item from orders'").output.split() == ["keyboard"]
+
+
+def _cut_power_during_rebuild(servers: Servers) -> None:
+    """Cut the power of n2 when a slow base backup has written to the tablespace, the WAL and the data directory."""
+    n1, n2 = servers["n1"], servers["n2"]
+    n2.run(f"mv {BASE_BACKUP} {BASE_BACKUP}.real")
+    servers.write("n2", BASE_BACKUP, f'#!/bin/sh\nexec {BASE_BACKUP}.real $(cat /run/options 2>/dev/null) "$@"\n')
+    n2.run(f"chmod 755 {BASE_BACKUP} && echo --max-rate=100k >/run/options && sync")
+    n1.run("systemd-run --setenv HOME=/root hasys replica rebuild db n2 --yes")
+    servers.wait_success("n2", f"grep -qs 'max-rat[e]' /proc/[0-9]*/cmdline && ls {WAL}/0* {DATA}/backup_label")
+    n2.power_off()
+    n2.power_on()
+    servers.wait_redundant("db")
+    n2.run(f"mountpoint {DATA} && test $(readlink {DATA}/pg_wal) = {WAL}")

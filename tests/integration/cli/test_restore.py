@@ -12,6 +12,7 @@ from hasys.model.errors import Refused
 from hasys.node.backup_keys import unpack_keys
 from hasys.store.backup_restore import decode_backup
 from hasys.v1.api_pb2 import BackupFile
+from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.groups import apply_group, group_names
 from tests.support.cli.real_cluster import RealCluster
@@ -26,6 +27,7 @@ def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
     real_cluster.close()
 
 
+@proves("K2")
 @pytest.mark.slow
 def test_one_file_restores_the_state_and_lost_keys(cluster: RealCluster, tmp_path: Path) -> None:
     apply_group(cluster, "kept")
@@ -59,6 +61,32 @@ def test_one_file_restores_the_state_and_lost_keys(cluster: RealCluster, tmp_pat
     assert group_names(cluster) == {"kept"}
     assert record.exists()
     assert list(record.parents[1].glob("journal.before-restore-*"))
+
+
+@pytest.mark.slow
+def test_member_that_the_backup_lacks_can_replace_one_that_stays_dead(cluster: RealCluster, tmp_path: Path) -> None:
+    file, home = tmp_path / "shop.backup", cluster.directory
+    cluster.run_ok("backup", file)
+    cluster.run_ok(*cluster.add_args("n4"))
+    cluster.start(["n4"])
+    cluster.wait_until_voter("n4")
+    cluster.kill("n1", "n2", "n4", "w")
+    restored = cluster.run("restore", file, "--home", home, "--yes", "--node", "n1")
+    assert has_message(restored.stderr, "cli_restore.lost_members", names="n4")
+    cluster.start(["n1"])
+    cluster.wait_until(lambda: cluster.states().get("n1") == "Leader", "the restored member leads alone")
+
+    rejoin = ("restore", "--rejoin", "--config", home / "n4" / "node.yaml")
+    assert has_message(cluster.run_refused(*rejoin), "restore.member_not_in_backup", node="n4")
+    (home / "n4").rename(tmp_path / "n4")  # All members share one directory here, and the command creates a new n4.
+    cluster.run_ok(*cluster.add_args("n4"))
+    shutil.rmtree(home / "n4")
+    (tmp_path / "n4").rename(home / "n4")
+    cluster.run_ok(*rejoin)
+    cluster.start(["n4"])
+    cluster.wait_until_voter("n4")
+    cluster.run_ok("member", "replace", "n2", "n4", *cluster.member_options("n4"))
+    assert cluster.states() == {"n1": "Leader", "n4": "Follower", "w": "Joining"}
 
 
 @pytest.mark.parametrize("path", ["/x", "../x", "ca/..", "n1/data/journal", "ca"])
