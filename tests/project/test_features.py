@@ -26,6 +26,7 @@ IDS = [
     "J6",
     "J7",
     "K1",
+    "K2",
 ]
 FEATURES = feature_rows()
 

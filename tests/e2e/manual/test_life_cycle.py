@@ -14,6 +14,7 @@ import pytest
 
 from tests.e2e.manual.administration import run
 from tests.e2e.manual.servers import ADDRESSES, Servers
+from tests.proofs import proves
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -96,6 +97,7 @@ DATABASES = (
 )
 
 
+@proves("K2")
 def test_life_cycle(servers: Servers) -> None:
     _set_up_existing_services(servers)
     servers.create_cluster()
