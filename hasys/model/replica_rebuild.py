@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from hasys.model.coded_messages import join_texts, msg
+from hasys.model.coded_messages import iter_coded_messages, join_texts, msg
 
 _COMMAND = ("hasys", "replica", "rebuild")
 _RESOURCE_PREFIX = "--resource="
@@ -41,7 +41,9 @@ class RebuildRequest:
 
 
 def with_rebuild_advice(reason: str, group: str, node: str) -> str:
-    """Return the reason why a secondary replica is broken, followed by the command that rebuilds it."""
+    """Return the reason why a secondary replica is broken, followed by the command to rebuild it if that helps."""
+    if any(message.code == "directory_replica.path_missing" for message in iter_coded_messages(reason)):
+        return reason
     advice = msg(
         "replica_rebuild.advice",
         "to replace this replica and quarantine its old data, run 'hasys replica rebuild {group} {node}'",

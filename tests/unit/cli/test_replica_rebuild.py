@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.replica_rebuild import RebuildRequest
+from hasys.model.replica_rebuild import RebuildRequest, with_rebuild_advice
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.replica_rebuild import plan_rebuild
-from tests.support.messages import pattern
+from tests.support.messages import has_message, pattern
 
 
 def cluster_objects(
@@ -77,3 +78,9 @@ def test_mistyped_resource_does_not_rebuild_the_others() -> None:
 
 def test_command_that_a_user_typed_is_not_a_request() -> None:
     assert RebuildRequest.parse(["hasys", "replica", "rebuild", "shop", "n2", "--yes"]) is None
+
+
+def test_rebuild_is_not_advised_for_a_directory_that_does_not_exist() -> None:
+    missing = msg("directory_replica.path_missing", "{path}: {output}", path="/srv/files", output="not found")
+    assert with_rebuild_advice(missing, "files", "n2") == missing
+    assert has_message(with_rebuild_advice("damaged", "files", "n2"), "replica_rebuild.advice")
