@@ -23,7 +23,7 @@ from hasys.workflows.apply import apply_manifests
 from hasys.workflows.manifest_warnings import find_warnings
 from hasys.workflows.module_node_commands import PREPARE_TIMEOUT_SECONDS as PREPARE_TIMEOUT_SECONDS
 from hasys.workflows.module_node_commands import READY_TIMEOUT_SECONDS as READY_TIMEOUT_SECONDS
-from hasys.workflows.module_node_commands import run_group_operation
+from hasys.workflows.module_node_commands import run_group_operation, run_on_node
 from hasys.workflows.module_upgrade import SITE_ADDRESS_KEY as SITE_ADDRESS_KEY
 from hasys.workflows.new_group_node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
@@ -43,6 +43,11 @@ _ADDRESS_FREE_COMMAND = (
 """Fails if a host has the address that is appended as an argument.
 
 Sending a packet makes that host reveal its MAC address.
+"""
+_WAIT_UNTIL_WRITABLE_COMMAND = ("sh", "-c", 'for n in $(seq 300); do [ ! -w "$0" ] || break; sleep 0.1; done')
+"""Waits until the directory that is appended as an argument is writable, for at most 30 s.
+
+A directory that is no longer replicated stays read-only until the agent releases it, which the agent does not report.
 """
 
 
@@ -66,6 +71,8 @@ class InstallPlan:
     """The objects that an upgrade deletes."""
     restart_on: str = ""
     """The node on which an upgrade restarts the group, because it adds or removes a replicated directory."""
+    released: Sequence[str] = ()
+    """The directories that an upgrade stops replicating."""
 
 
 async def select_nodes_and_saved_values(
@@ -175,8 +182,9 @@ async def plan_install(
             )
         )
     restart_on = stored.active if directories != stored.directories else ""
+    released = sorted(stored.directories - directories)
     return InstallPlan(
-        definition, nodes, values, text, addresses, None, (), True, warnings, merged.obsolete, restart_on
+        definition, nodes, values, text, addresses, None, (), True, warnings, merged.obsolete, restart_on, released
     )
 
 
@@ -313,6 +321,8 @@ async def execute_install(
     if plan.is_upgrade:
         async with _stopped(cluster, group, plan.restart_on, timeout) if plan.restart_on else nullcontext():
             await apply()
+            for path in plan.released if plan.restart_on else ():
+                await run_on_node(cluster, plan.restart_on, shlex.join([*_WAIT_UNTIL_WRITABLE_COMMAND, path]))
         await wait()
         return
     if await module_rollback.find_group(cluster, group) is not None:  # A rollback must not delete another's group.

@@ -75,6 +75,8 @@ class Servers(FakeCluster):
         unit = self.units[node]
         if self.failing[0] == node and self.failing[1] in command:
             return 1, ""
+        if "[ ! -w " in command:
+            self.history.append(f"wait for {shlex.split(command)[-1]} on {node}")
         if "remove-metadata" in command:
             self.metadata_removals.append(node)
         if "disable --now" in command:
@@ -286,6 +288,12 @@ def test_upgrade_that_adds_the_configuration_restarts_the_group_on_the_active(se
     servers.bind_address = {"n1": "127.0.0.1", "n2": "0.0.0.0"}
     install(servers, is_upgrade=True)
     assert (CONFIG in servers.objects, servers.history) == (True, ["Stop", "apply", "Start n2"])
+
+
+def test_upgrade_starts_the_group_only_after_a_removed_directory_is_writable(servers: Servers) -> None:
+    install_and_run_on(servers, "n2")
+    install(servers, {"config": "local"}, is_upgrade=True)
+    assert servers.history == ["Stop", "apply", "wait for /etc/mysql on n2", "Start n2"]
 
 
 def test_added_config_file_starts_after_the_configuration_directory_while_that_exists(servers: Servers) -> None:
