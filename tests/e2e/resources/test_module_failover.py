@@ -9,6 +9,7 @@ import pytest
 from hasys.lab.played import PROGRESS, Play
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.test_spec import parse_tests
+from tests.proofs import proves
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.instrumented import Cluster, Lab
 
@@ -27,6 +28,7 @@ def test_service_installed_from_a_module_answers_again_after_a_power_loss(lab: L
     assert module_test.active != active
 
 
+@proves("D8")
 def test_configuration_that_was_changed_on_the_active_is_served_after_a_switchover(lab: Lab) -> None:
     module = builtin_modules()["website"]
     nginx = parse_tests(module)[0]
