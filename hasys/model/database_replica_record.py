@@ -66,11 +66,14 @@ class ReplicaRecord:
         if self.can_serve(node):
             return self
         given_up = self.line or self.given_up  # 0: the previously forced replica was never promoted
-        system = "" if self.system == UNKNOWN_SYSTEM else self.system
         return replace(
-            self, system=system, primary=node, partner="", line=0, floor=0, generation=self.generation + 1,
-            given_up=given_up,
-        )  # fmt: skip
+            self, primary=node, partner="", line=0, floor=0, generation=self.generation + 1, given_up=given_up
+        )
+
+    @property
+    def known_system(self) -> str:
+        """The system identifier that the data must have, or "" if none has been recorded yet."""
+        return "" if self.system == UNKNOWN_SYSTEM else self.system
 
     @property
     def is_undecided(self) -> bool:
@@ -82,7 +85,7 @@ class ReplicaRecord:
 
         Before the first start every node may, and that start determines whose data is authoritative.
         """
-        return not (self.system or self.primary) or node in (self.primary, self.partner)
+        return not self.system or node in (self.primary, self.partner)
 
 
 @dataclass(frozen=True, slots=True)

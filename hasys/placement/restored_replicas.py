@@ -14,7 +14,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
-from hasys.model.database_replica_record import UNKNOWN_SYSTEM, DatabaseHistory, ReplicaRecord
+from hasys.model.database_replica_record import DatabaseHistory, ReplicaRecord
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.placement import directory_replica_eligibility
 from hasys.placement.decision_builder import DecisionBuilder
@@ -41,12 +41,12 @@ def _undecided_databases(group: Group) -> Mapping[str, ReplicaRecord]:
 
 def _usable_histories(group: Group, resource: str) -> dict[str, DatabaseHistory]:
     """Return the reports of the nodes that have data of this database."""
-    system, replicas = group.record.copies[resource].system, group.replicas[resource]
+    system, replicas = group.record.copies[resource].known_system, group.replicas[resource]
     reports = {node: replicas[node].history for node in group.nodes_by_priority if node in replicas}
     return {
         node: history
         for node, history in reports.items()
-        if history is not None and history.system and system in (UNKNOWN_SYSTEM, history.system)
+        if history is not None and history.system and system in ("", history.system)
     }
 
 

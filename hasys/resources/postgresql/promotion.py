@@ -145,7 +145,7 @@ class PrimaryRole:
         context.set_state(ReplicaState.STARTING)
         limits_checked = context.server.check_limits
         if not context.server.is_running():
-            is_managed = bool(record.system) or await context.cluster.threads.run(
+            is_managed = bool(record.known_system) or await context.cluster.threads.run(
                 context.settings.persistent_file.exists
             )
             await context.cluster.threads.run(
@@ -214,7 +214,7 @@ class PrimaryRole:
                     tool="pg_rewind" if marker.note is ReplicaMarkerKind.REWINDING else "pg_basebackup",
                 )
             )
-        if record.system not in ("", control.system_id):
+        if record.known_system not in ("", control.system_id):
             raise PermanentError(
                 msg(
                     "postgresql.system_identifier_mismatch",

@@ -278,7 +278,7 @@ class StandbyRole:
             and find_postmasters(cluster.data)
             and (control := control_data.read_control(cluster))
         ):
-            self._is_from_other_cluster(control, marker, peer, self._store.record.system or control.system_id)
+            self._is_from_other_cluster(control, marker, peer, self._store.record.known_system or control.system_id)
 
     def _is_from_other_cluster(
         self, control: control_data.ControlData, marker: ReplicaMarker, peer: Peer, system_id: str
