@@ -1,4 +1,4 @@
-"""Suggestions for users who type a command of kubectl, pcs, crm or systemctl that hasys does not have."""
+"""Suggestions for users who type a command of kubectl, pcs, crm, patronictl or systemctl that hasys does not have."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ COMMAND_SUGGESTIONS = {
         "command_hint.explain",
         "'hasys get KIND/NAME -o yaml' shows the fields in use, and 'hasys docs reference/manifests' lists all fields",
     ),
-    "diff": msg("command_hint.diff", "use 'hasys apply -f FILE --dry-run'"),
+    "reinit": msg("command_hint.reinit", "use 'hasys replica rebuild GROUP NODE'"),
     **dict.fromkeys(("move", "migrate", "relocate", "failback", "takeover"), _MOVE_HINT),
-    **dict.fromkeys(("cordon", "standby", "maintenance"), _DRAIN_HINT),
+    **dict.fromkeys(("cordon", "standby"), _DRAIN_HINT),
     **dict.fromkeys(("uncordon", "unstandby", "online"), msg("command_hint.undrain", "use 'hasys undrain NODE'")),
     **dict.fromkeys(("cleanup", "refresh", "reset-failed"), msg("command_hint.retry", "use 'hasys retry GROUP'")),
     **dict.fromkeys(("enable", "disable"), _START_STOP_HINT),
