@@ -29,6 +29,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 SCREEN = "/root/screen"
 PSQL = "cd /; runuser -u postgres -- psql -Atc"
 HBA = "/etc/postgresql/15/main/pg_hba.conf"
+NOTES_UNIT = """\
+[Service]
+StateDirectory=notes
+ExecStart=python3 -m http.server --directory /var/lib/notes 8080
+[Install]
+WantedBy=multi-user.target
+"""
 
 
 class RecordingServers(Servers):
@@ -160,6 +167,30 @@ def test_servers_with_databases_are_replaced_while_working_and_after_a_failure(s
         servers.wait_redundant(group, "n4")
     servers["n4"].power_off()
     expect_rows("n3")
+
+
+def test_failed_server_of_a_protected_unit_is_replaced(servers: Servers) -> None:
+    def boot_with_service(name: str) -> None:
+        servers.boot(name, native_directories=["/var/lib"])
+        servers.write(name, "/etc/systemd/system/notes.service", NOTES_UNIT)
+        servers[name].run(f"systemctl enable --now notes && echo 'Notes of {name}' >/var/lib/notes/index.html")
+
+    for name in ("n1", "n2"):
+        boot_with_service(name)
+    servers.create_cluster()
+    run(servers, "n1", "hasys protect notes --address 192.0.2.100 --yes")
+    servers.wait_redundant("notes")
+    servers["n1"].power_off()
+    servers.wait_page(WEB, "Notes of n1")
+
+    boot_with_service("n4")
+    command = "hasys member replace n1 n4 --address 192.0.2.15"
+    run(servers, "n4", join_command(run(servers, "n2", f"{command} --timeout 1s", status=4), "n4"))
+    run(servers, "n2", command)
+    servers["n4"].run("! systemctl is-active notes && ! systemctl is-enabled notes")
+    servers.wait_redundant("notes", "n2")
+    servers["n2"].power_off()
+    servers.wait_page(WEB, "Notes of n1")
 
 
 def join_command(output: str, member: str) -> str:
