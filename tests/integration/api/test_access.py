@@ -142,7 +142,8 @@ async def is_allowed(authorizer: Authorizer, caller: Caller, call: str, subject:
 def test_permission_table_covers_every_rpc_and_operation_type() -> None:
     assert {call for call, _ in PERMISSION_TABLE} == set(METHODS)
     types = set(pb.OperationSpec.Type.keys()) - {"Unspecified", "Fence"}  # only the leader requests a fence
-    assert {subject for call, subject in PERMISSION_TABLE if call == "Operations/Create"} == {*types, FORCED, DRILL}
+    subjects = {subject for call, subject in PERMISSION_TABLE if call == "Operations/Create"}
+    assert subjects == {*types, FORCED, DRILL, NODE_MAINTENANCE}
 
 
 @pytest.mark.parametrize("role", ROLES, ids=str)
@@ -167,7 +168,9 @@ async def test_node_permissions_match_permission_table(cluster: Cluster) -> None
             continue  # not served here, or an endless stream
         for subject_node in ("n1", "n3"):
             request = request_for(call, subject)
-            if call == "Operations/Create":
+            if subject in ("StartMaintenance", "EndMaintenance"):
+                request.spec.ClearField("node")  # A request that names both a group and a node is invalid.
+            elif call == "Operations/Create":
                 request.spec.node = subject_node
             elif rule.node is NodeAccess.ITSELF:
                 request.node = subject_node
