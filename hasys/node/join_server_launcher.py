@@ -12,12 +12,12 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from hasys.api.client.caller_certificate_identity import server_admin_name
 from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
 from hasys.config import NodeConfig, endpoint
 from hasys.config.node_yaml_parser import load
 from hasys.linux import syscalls
+from hasys.model.certificate_names import server_admin_name
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import invitations

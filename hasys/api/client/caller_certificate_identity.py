@@ -17,6 +17,7 @@ from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_u
 from hasys.api.schema import string_formats
 from hasys.api.schema.errors import NO_ROLE, Denied, Invalid, NotAMember
 from hasys.model import compat
+from hasys.model.certificate_names import server_admin_name
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -136,11 +137,6 @@ class Caller:
         if self.user is not None and self.role != USER:
             metadata.append((ON_BEHALF_KEY, self.user.encode()))
         return metadata
-
-
-def server_admin_name(server: str) -> str:
-    """Return the name in the administrator's certificate that a server receives when it joins."""
-    return f"admin-{server}"[:63]
 
 
 class Authenticator:
