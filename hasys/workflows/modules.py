@@ -28,6 +28,7 @@ from hasys.workflows.module_upgrade import SITE_ADDRESS_KEY as SITE_ADDRESS_KEY
 from hasys.workflows.new_group_node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.service_steps import reachable_servers
 from hasys.workflows.volumes import module_volume_setup
 from hasys.workflows.wait import wait_until_running
 
@@ -321,8 +322,7 @@ async def execute_install(
     if plan.is_upgrade:
         async with _stopped(cluster, group, plan.restart_on, timeout) if plan.restart_on else nullcontext():
             await apply()
-            for path in plan.released if plan.restart_on else ():
-                await run_on_node(cluster, plan.restart_on, shlex.join([*_WAIT_UNTIL_WRITABLE_COMMAND, path]))
+            await _wait_until_released(cluster, plan.released, plan.nodes)
         await wait()
         return
     if await module_rollback.find_group(cluster, group) is not None:  # A rollback must not delete another's group.
@@ -353,6 +353,14 @@ async def execute_install(
             raise Refused(concat(error, "\n", result)) from None
         on_warning(result)  # Other errors keep their type, which decides the exit status.
         raise
+
+
+async def _wait_until_released(cluster: Client, paths: Sequence[str], nodes: Collection[str]) -> None:
+    """Wait until directories that are no longer replicated are writable on those of ``nodes`` that are reachable."""
+    for path in paths:
+        for node in await reachable_servers(cluster):
+            if node in nodes:
+                await run_on_node(cluster, node, shlex.join([*_WAIT_UNTIL_WRITABLE_COMMAND, path]))
 
 
 @asynccontextmanager

@@ -293,7 +293,7 @@ def test_upgrade_that_adds_the_configuration_restarts_the_group_on_the_active(se
 def test_upgrade_starts_the_group_only_after_a_removed_directory_is_writable(servers: Servers) -> None:
     install_and_run_on(servers, "n2")
     install(servers, {"config": "local"}, is_upgrade=True)
-    assert servers.history == ["Stop", "apply", "wait for /etc/mysql on n2", "Start n2"]
+    assert servers.history == ["Stop", "apply", "wait for /etc/mysql on n1", "wait for /etc/mysql on n2", "Start n2"]
 
 
 def test_added_config_file_starts_after_the_configuration_directory_while_that_exists(servers: Servers) -> None:

@@ -585,6 +585,7 @@ class WorkerSupervisor:
             case control_protocol.State():
                 self.state, self.error = message, message.trouble
                 await self._release_removed_directories(message)
+                await self._restart_without_removed_directories(message)
                 await self._inspect_contents_and_owners(message)
                 self._requests.reconcile(message)
                 await self._promote_worker()
@@ -613,6 +614,19 @@ class WorkerSupervisor:
         if removed and state.directories:
             self._paths -= removed
             await to_thread.run_sync(mount_points.revert_to_plain_directories, sorted(removed))
+
+    async def _restart_without_removed_directories(self, state: State) -> None:
+        """Restart the worker of a stopped group if it holds a removed directory, which would stay read-only.
+
+        While the group runs, the primary may still replicate that directory, so the worker must keep it.
+        """
+        group, connection = self._context.cache.groups.get(self.group), self._connection
+        if state.role != Role.RECEIVING or connection is None or group is None or not group.status.assignment.stopped:
+            return
+        configured = {directory.spec.path for directory in self.directories()}
+        if configured and not self._is_restarting and any(item.path not in configured for item in state.directories):
+            self._is_restarting = True
+            await self._request_stop(connection)
 
     async def _inspect_contents_and_owners(self, state: State) -> None:
         """Check whether the directories contain files and who owns them, if the role or generation has changed."""
