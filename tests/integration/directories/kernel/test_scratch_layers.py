@@ -53,7 +53,7 @@ def test_changes_in_a_layer_never_reach_the_replica(tmp_path: Path) -> None:
         finally:
             changed = end_upgrade(n2)
         assert changed == {"changed", "link"}
-        assert snapshot_tree(n2.path) == snapshot_tree(n1.path)
+        env.assert_identical()
         assert n2.event_log() == events
         with pytest.raises(OSError, match="Read-only"):
             (n2.path / "flag").touch()
