@@ -31,6 +31,7 @@ PASS_THROUGH_FILES = re.findall(r"`(hasys/\S+)`", PAGE_TEXT[PAGE_TEXT.index("## 
 ENTRY_POINT_FILES = (
     "hasys/__main__.py",
     "hasys/util/cancellation.py",
+    "hasys/util/grpc_event_loop.py",
     "hasys/cli/main.py",
     "hasys/cli/lazy_group.py",
     "hasys/cli/commands/processes.py",
