@@ -11,7 +11,7 @@ from hasys.directories import control_protocol
 from hasys.directories.storage import standby_read_only_mount
 from hasys.directories.storage.scratch_layers import ScratchLayers
 from hasys.util.package_holds import PackageHolds
-from tests.support.directories.environment import Node, create_environment, snapshot_tree, wait_until
+from tests.support.directories.environment import Node, create_environment, wait_until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -98,4 +98,4 @@ def test_worker_that_restarts_under_a_layer_writes_to_the_replica(tmp_path: Path
         finally:
             changed = end_upgrade(n2)
         assert changed == {"junk"}
-        wait_until(lambda: snapshot_tree(n2.path) == snapshot_tree(n1.path), "identical replicas", n1, n2)
+        env.assert_identical()
