@@ -10,6 +10,7 @@ version_added: 0.1.0
 description:
   - Changes nothing. With O(wait), the module returns once every member is ready and every group is redundant.
   - Use it before and after any task that takes a host out of service.
+  - Differences between the nodes, as shown by C(hasys diff), cause only a warning, because patching creates them.
 options:
   wait:
     description: Wait until the cluster is ready and redundant, and fail if the timeout expires first.
@@ -83,6 +84,7 @@ def main() -> None:
         status = {} if failed else json.loads(output)
         reason = reason if failed else "; ".join(find_obstacles(status, params["groups"]))
         if not reason:
+            warn_about_differences(module, status)
             module.exit_json(changed=False, status=status)
         if time.monotonic() >= deadline:
             module.fail_json(msg=f"timed out after {params['timeout']} s: {reason}", status=status)
@@ -98,11 +100,19 @@ def find_obstacles(status: dict[str, Any], groups: list[str] | None) -> list[str
     if groups is None:
         groups = [name for name, group in by_name.items() if not group.get("stopped") and len(group["nodes"]) > 1]
     problems += [f"group {name} does not exist" for name in groups if name not in by_name]
-    not_redundant = [by_name[name] for name in groups if name in by_name and not by_name[name]["redundant"]]
+    selected = [by_name[name] for name in groups if name in by_name]
+    not_redundant = [group for group in selected if not (group["redundant"] or group.get("onlyDifferences"))]
     return problems + [
         f"{group['name']} is not redundant: {group['alone'] or group['reason'] or group['phase']}"
         for group in not_redundant
     ]
+
+
+def warn_about_differences(module: AnsibleModule, status: dict[str, Any]) -> None:
+    """Warn about each group that may not work on its Standby."""
+    for group in status["groups"]:
+        if group.get("onlyDifferences"):
+            module.warn(f"the nodes of {group['name']} differ; run 'hasys diff {group['name']}'")
 
 
 if __name__ == "__main__":

@@ -18,6 +18,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests import ROOT
 from tests.e2e.ansible.control_node import ControlNode, PlaybookResult
+from tests.e2e.comparison import example_application
 from tests.support.lab import booted
 from tests.support.lab.environment import GROUP, VIP, lab_or_skip
 from tests.support.lab.instrumented import Lab
@@ -152,6 +153,17 @@ def test_apply_module_supports_check_mode_concurrent_hosts_and_deletion(
     invalid = {**stub, "spec": {"nodes": [{"name": "nobody"}]}}
     refused = control_node.run_playbook(make_play("n1", apply={"manifest": invalid}), check=False)
     assert (refused.status, has_message(refused.output, "validation.unknown_node", node="'nobody'")) == (2, True)
+
+
+@pytest.mark.usefixtures("site")
+def test_wait_only_warns_about_differences(control_node: ControlNode, machines: dict[str, Machine]) -> None:
+    for name, address in (("n1", "0.0.0.0"), ("n2", "127.0.0.1")):
+        machines[name].run("sh", "-c", example_application.INSTALL, "install", address, "secret")
+    control_node.run_playbook(make_play("n1", apply={"manifest": example_application.MANIFEST}))
+    until(lambda: "onlyDifferences" in str(cluster_status(machines["n1"])["groups"]), 90, "the difference", every=1)
+    result = control_node.run_playbook(make_play("n1", status_info={"wait": True, "timeout": 20}))
+    assert "hasys diff shop" in result.output
+    control_node.run_playbook(make_play("n1", apply={"manifest": example_application.MANIFEST, "state": "absent"}))
 
 
 @pytest.mark.usefixtures("site")
