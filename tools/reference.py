@@ -36,7 +36,7 @@ def render_placement() -> str:
         GENERATED_NOTICE,
         "This table shows what hasys does with a group in each situation. The first matching row applies. Choose the",
         "column by the group's [failover policy](../guides/failover-policies.md): its failover mode is Auto or Manual,",
-        "it has reached its failover limit, or an operator has paused it.",
+        "it has reached its failover limit, or an operator has paused it or put it in maintenance mode.",
         "",
         "The table does not apply to operator commands. They also work in Manual mode and during a pause.",
         "",

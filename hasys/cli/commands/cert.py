@@ -182,7 +182,7 @@ def copy_ca_key(config: NodeConfig) -> None:
         raise Refused(
             msg(
                 "cli_cert.no_ca_holder",
-                "no server has the CA key; copy the directory 'ca' from your backup to {path}",
+                "no server has the CA key; restore {path} from a backup with 'hasys restore FILE --ca-only'",
                 path=directory,
             )
         )

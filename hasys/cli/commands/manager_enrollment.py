@@ -53,9 +53,9 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
 
     Prints a token to paste into the manager. The token can be used once, within an hour.
 
-    Run this command on the machine on which 'hasys init' ran, because it needs the CA key, or name the CA directory
-    with --ca. The cluster's history refers to the manager as NAME. If that manager is already enrolled, it gets a new
-    certificate, and the previous one is no longer accepted.
+    Run this command on a server that has the CA key, or name the CA directory with --ca. The cluster's history refers
+    to the manager as NAME. If that manager is already enrolled, it gets a new certificate, and the previous one is no
+    longer accepted.
     """
     cluster_dir = current_cluster_dir()
     ca = ca or cluster_dir / "ca"
@@ -63,7 +63,7 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
         raise ConfigRefused(
             msg(
                 "cli_manager.no_ca_key",
-                "{path} not found; run this command on the machine where 'hasys init' ran, or specify --ca FOLDER",
+                "{path} not found; run this command on a server that has the CA key, or specify --ca FOLDER",
                 path=ca / "ca.key",
             )
         )
