@@ -41,8 +41,11 @@ TOOL_TIMEOUT_SECONDS = 7 * 24 * 3600.0
 """The timeout for a tool that recovers or copies data. It is effectively unlimited."""
 SHUTDOWN_POLL_SECONDS = 1.0
 """The interval between checks during a shutdown. A WAL sender advances within this time if its standby does."""
-LOG_TIMEOUT_SECONDS = 0.4
-"""The time to wait for the logging collector, and then for its file."""
+LOG_TIMEOUT_SECONDS, START_LOG_TIMEOUT_SECONDS = 0.4, 5.0
+"""The time to wait for the logging collector, and then for its file.
+
+After a crash the wait delays the restart, so it is short. After a failed start the user needs the cause.
+"""
 FOREIGN_STOP_SECONDS = 600.0
 """The timeout for stopping a server that was started outside hasys."""
 _FATAL_LABELS, _DETAIL_LABELS = ("FATAL:", "PANIC:", "치명적오류:", "손상:"), ("DETAIL:", "HINT:", "상세정보:", "힌트:")
@@ -118,15 +121,24 @@ class PostgresServer:
         return ServiceExit(process.describe_exit(code) + (": " + cause if cause else ""), code)
 
     async def _cause_of_exit(self) -> str:
-        with anyio.move_on_after(LOG_TIMEOUT_SECONDS):  # The collector outlives the server to write its last lines.
-            while any(": logger" in _process_title(pid) for pid in self.paths.cgroup.pids()):  # noqa: ASYNC110
+        with anyio.move_on_after(self._log_timeout):  # The collector outlives the server to write its last lines.
+            while any(self._may_be_collector(pid) for pid in self.paths.cgroup.pids()):  # noqa: ASYNC110
                 await anyio.sleep(POLL_SECONDS)
         return await self.last_error()
+
+    @property
+    def _log_timeout(self) -> float:
+        return START_LOG_TIMEOUT_SECONDS if self.is_starting else LOG_TIMEOUT_SECONDS
+
+    def _may_be_collector(self, pid: int) -> bool:
+        """Return whether a process is the logging collector, or a new child that has not set its title yet."""
+        title = _process_title(pid)
+        return ": logger" in title or title.startswith(self.cluster.program("postgres"))
 
     async def last_error(self) -> str:
         """Return the last serious message since the start, from the logging collector's file if there is one."""
         collected = ""
-        with anyio.move_on_after(LOG_TIMEOUT_SECONDS):
+        with anyio.move_on_after(self._log_timeout):
             collected = await self.cluster.threads.run(self._collector_log.tail)
         return extract_error(collected or self.log_tail())
 

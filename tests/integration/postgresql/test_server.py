@@ -36,6 +36,22 @@ def test_server_is_found_after_its_binary_was_replaced(fake_postmaster, tmp_path
     assert find_postmasters(tmp_path / "main") == [fake_postmaster.pid]
 
 
+@pytest.mark.anyio
+async def test_cause_of_exit_is_read_after_a_collector_without_a_title_has_ended(fake_postmaster, tmp_path):
+    """A collector that was forked a moment before the server exited still has the server's command line."""
+    polls = iter([[fake_postmaster.pid], [fake_postmaster.pid], []])
+    cluster = SimpleNamespace(program=lambda name: str(tmp_path / "bin" / name))
+    paths = SimpleNamespace(cgroup=SimpleNamespace(pids=lambda: next(polls)))
+    server = PostgresServer(cluster, paths, tmp_path / "main.conf", print)
+    server.is_starting = True
+
+    async def read_log():
+        return "incomplete" if list(polls) else "complete"
+
+    server.last_error = read_log
+    assert await server._cause_of_exit() == "complete"
+
+
 def test_other_directories_and_other_programs_are_not_taken_for_server(fake_postmaster, tmp_path):
     assert find_postmasters(tmp_path) == []
     assert find_postmasters(tmp_path / "none") == []
