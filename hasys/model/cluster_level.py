@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+POSTGRESQL_OPERATIONS = 21
+"""The cluster supports the features of replicated PostgreSQL that levels.md lists."""
 ROUTINE_OPERATIONS = 20
 """The cluster supports maintenance mode, the comparison of nodes and the other features that levels.md lists."""
 DEGRADED_RESOURCES = 19
@@ -60,7 +62,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = ROUTINE_OPERATIONS
+HIGHEST_FEATURE_LEVEL = POSTGRESQL_OPERATIONS
 """The highest level of a feature or an operation type in this module."""
 
 
