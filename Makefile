@@ -5,6 +5,7 @@ BIN    := $(VENV)/bin
 APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount util-linux nftables libnftables1 iproute2 \
 	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
 	bind9-dnsutils etcd-server etcd-client fence-agents
+POSTGRESQL_VERSIONS := 13 14 15 16 17 18
 STAMP  := $(VENV)/.installed
 NODE   := $(VENV)/.node
 HELP   := hasys/manager/help/index.html.gz
@@ -48,6 +49,7 @@ test test-all: export HASYS_STRICT_SKIPS := 1
 
 test: $(STAMP)  ## run everything that CI runs, including a short test of every feature (root)
 	@sh tools/debian.sh $(APT) chromium-headless-shell
+	@sh tools/postgresql.sh 17
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target SIDES=1 fast sources
 	@$(MAKE) --no-print-directory --keep-going lab browser overload
 
@@ -71,6 +73,7 @@ ARGS_fuzz              := --seconds 10
 test-all: export TIMES ?= 2
 test-all: $(STAMP)  ## run every suite that `make test` omits, and print a summary (root, hours); SUITES="deep long"
 	@sh tools/debian.sh $(APT)
+	@sh tools/postgresql.sh $(POSTGRESQL_VERSIONS)
 	@sh tools/suites.sh "$(MAKE)" $(SUITES)
 
 # The clusters of `make lab` have one-second leases, and three of them saturate two cores. These two targets therefore

@@ -18,13 +18,16 @@ ALLOWED_SKIPS = {
     ),
 }
 """The tests that may be skipped, as patterns of node ids, with the reasons."""
+MISSING_POSTGRESQL = "needs another major version of PostgreSQL: sh tools/postgresql.sh"
+"""The start of a reason for which any test may be skipped, because Debian packages only one major version."""
 
 
 def _fail_if_unexpected(report: pytest.TestReport | pytest.CollectReport) -> None:
     if not report.skipped or hasattr(report, "wasxfail") or os.environ.get("HASYS_STRICT_SKIPS") != "1":
         return
-    if not any(fnmatchcase(report.nodeid, pattern) for pattern in ALLOWED_SKIPS):
-        reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr
+    reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr
+    is_listed = any(fnmatchcase(report.nodeid, pattern) for pattern in ALLOWED_SKIPS)
+    if not is_listed and MISSING_POSTGRESQL not in str(reason):
         report.outcome = "failed"
         report.longrepr = f"unexpected skip ({reason}). Provide what the test needs, or list it in tests/skips.py."
 

@@ -20,17 +20,20 @@ def version() -> str:
     return max(versions, key=float, default="")
 
 
-def install(machine: Machine, *, starts: bool = True) -> None:
-    """Give a machine the empty database that ``apt install postgresql`` creates, and start it if ``starts`` is true."""
+def install(machine: Machine, *, starts: bool = True, major_version: str = "") -> None:
+    """Give a machine the empty database that ``apt install postgresql`` creates, and start it if ``starts`` is true.
+
+    ``major_version`` defaults to :func:`version`.
+    """
     for path in FOLDERS:
         backing_dir = machine.disk / path.strip("/").replace("/", "-")
         backing_dir.mkdir(exist_ok=True)  # it may already be a separate disk
         machine.devices[path] = str(backing_dir)
         machine.run("mount", "--bind", str(backing_dir), path)
     machine.run("chown", "postgres:postgres", *FOLDERS)
-    machine.run("pg_createcluster", version(), "main", timeout=120)
+    machine.run("pg_createcluster", major_version or version(), "main", timeout=120)
     if starts:
-        machine.run("pg_ctlcluster", version(), "main", "start", timeout=120)
+        machine.run("pg_ctlcluster", major_version or version(), "main", "start", timeout=120)
 
 
 class Writer(Instrument):

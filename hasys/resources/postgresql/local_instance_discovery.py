@@ -13,20 +13,13 @@ from typing import Any
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import config_preservation
+from hasys.resources.postgresql.program_directories import find_bin_dir
 from hasys.resources.postgresql.threads import DiskThreadPool
 
 MIN_VERSION = 13
 """The first version whose standbys can switch to another primary without a restart."""
 SETTING_TIMEOUT_SECONDS = 10.0
 """The time within which ``postgres -C`` reads a setting, unless the disk hangs."""
-BIN_DIR_PATTERNS = (
-    "/usr/lib/postgresql/{}/bin",
-    "/usr/pgsql-{}/bin",
-    "/usr/lib/postgresql{}/bin",
-    "/usr/local/pgsql/bin",
-    "/usr/bin",
-)
-"""The directories in which distributions install the programs of one version."""
 _DEBIAN_NAME = re.compile(r"(\d+)/([\w.-]+)")
 MANAGED_CONFIG_NAME = "zz-hasys.conf"
 """The name of the configuration file that hasys writes."""
@@ -137,7 +130,7 @@ def find_cluster(
                 minimum=MIN_VERSION,
             )
         )
-    bin_dir = _find_bin_dir(version)
+    bin_dir = find_bin_dir(version)
     config = config_dir / "postgresql.conf"
     if not config.is_file():
         raise PermanentError(
@@ -200,21 +193,6 @@ def _version_of(data: Path) -> int:
                 path=data,
             )
         ) from None
-
-
-def _find_bin_dir(version: int) -> Path:
-    """Return the program directory of a version. Raise ``PermanentError`` if it is not installed."""
-    for pattern in BIN_DIR_PATTERNS:
-        directory = Path(pattern.format(version))
-        if (directory / "postgres").exists() and (directory / "pg_rewind").exists():
-            return directory
-    raise PermanentError(
-        msg(
-            "postgresql.not_installed",
-            "PostgreSQL {version} is not installed on this node; run 'apt install postgresql-{version}'",
-            version=version,
-        )
-    )
 
 
 def start_setting_query(cluster: PostgresCluster, name: str) -> subprocess.Popen[str]:

@@ -33,18 +33,16 @@ from hasys.resources.application.cgroup import Cgroup, find_mount
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths
 from hasys.resources.driver import ResourceInstance
-from hasys.resources.postgresql import control_data, local_instance_discovery
+from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, find_cluster
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.util.quarantine import Quarantine
+from tests.support.databases import postgresql_versions
 
-BIN_DIR = Path(
-    os.environ.get("HASYS_POSTGRESQL")
-    or max(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda path: int(path.parent.name), default="/none")
-)
-"""The programs of the PostgreSQL under test: the newest Debian installation, unless ``HASYS_POSTGRESQL`` is set."""
+BIN_DIR = postgresql_versions.bin_dir()
+"""The programs of the default version: the newest Debian installation, unless ``HASYS_POSTGRESQL`` is set."""
 PORT = 55440
 SUBNET = f"127.{os.getpid() // 250 % 250 + 1}.{os.getpid() % 250}"
 """Derived from the process ID, because several test processes can run servers at the same time."""
@@ -145,12 +143,12 @@ class Node:
 
         If ``template`` is empty, the data directory is left empty.
         """
-        etc, self.data = self.directory / f"etc/{major_version()}/main", self.directory / "data/main"
+        etc, self.data = self.directory / f"etc/{self.env.version}/main", self.directory / "data/main"
         (etc / "conf.d").mkdir(parents=True)
         self.data.parent.mkdir()
         (self.directory / "socket").mkdir()
         if template:
-            subprocess.run(["cp", "-a", _template_cluster(template), self.data], check=True)
+            subprocess.run(["cp", "-a", _template_cluster(template, self.env.version), self.data], check=True)
         else:
             self.data.mkdir(mode=0o700)
         (etc / "postgresql.conf").write_text(
@@ -166,9 +164,8 @@ class Node:
         """Create a data directory as ``initdb`` leaves it, with the configuration files inside."""
         self.data = self.directory / "data"
         (self.directory / "socket").mkdir(parents=True)
-        subprocess.run(
-            ["cp", "-a", _template_cluster("first" if self.name == "n1" else "others"), self.data], check=True
-        )
+        template = _template_cluster("first" if self.name == "n1" else "others", self.env.version)
+        subprocess.run(["cp", "-a", template, self.data], check=True)
         with (self.data / "postgresql.conf").open("a") as file:
             file.write(f"listen_addresses = '{self.host}'\nport = {PORT}\n{BASE_SETTINGS}")
             file.write(f"unix_socket_directories = '{self.directory}/socket'\n")
@@ -177,7 +174,7 @@ class Node:
     def discover_cluster(self) -> None:
         """Locate the node's PostgreSQL cluster on disk and create a replica for it."""
         debian = (self.directory / "etc").exists()
-        name = f"{major_version()}/main" if debian else str(self.data)
+        name = f"{self.env.version}/main" if debian else str(self.data)
         self.cluster: PostgresCluster = find_cluster(name, etc=self.directory / "etc", logs=Path("/none"))
         self.reset_replica()
 
@@ -313,7 +310,14 @@ class Node:
 
     def start_unmanaged(self) -> subprocess.Popen[bytes]:
         """Start the server without hasys, as an administrator or the distribution does."""
-        argv = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--", BIN_DIR / "postgres"]
+        argv = [
+            "setpriv",
+            "--reuid=postgres",
+            "--regid=postgres",
+            "--clear-groups",
+            "--",
+            self.env.bin_dir / "postgres",
+        ]
         argv += ["-D", self.data, "-c", f"config_file={self.cluster.config}"]
         return subprocess.Popen(argv, cwd="/")
 
@@ -376,7 +380,8 @@ class BackgroundWrite:
 class Environment:
     """The nodes of a test, three by default, and their store."""
 
-    def __init__(self, directory: Path, tasks: TaskGroup, *, verbose: bool = False) -> None:
+    def __init__(self, directory: Path, tasks: TaskGroup, version: int, *, verbose: bool = False) -> None:
+        self.version, self.bin_dir = version, postgresql_versions.bin_dir(version)
         self.directory, self.tasks, self.verbose = directory, tasks, verbose
         self.started_at, self.host_offset = anyio.current_time(), next(_HOST_OFFSETS)
         self.cgroup = Cgroup(find_mount() / f"hasys.{directory.name}")
@@ -503,21 +508,28 @@ def _create_temp_dir(prefix: str) -> Path:
     return directory
 
 
-@cache
 def major_version() -> int:
     """Return the major version of the PostgreSQL in :data:`BIN_DIR`."""
-    output = subprocess.run([BIN_DIR / "postgres", "--version"], capture_output=True, text=True, check=True).stdout
-    return int(output.split()[2].split(".")[0])
+    return postgresql_versions.DEFAULT_VERSION
 
 
 @cache
-def _template_cluster(template: str) -> Path:
+def _template_cluster(template: str, version: int) -> Path:
     """Return an empty cluster that is cached until the process exits. Each ``template`` has its own system ID."""
     directory = _create_temp_dir("hasys-initdb-")
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     data_dir = directory / template
     argv = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--"]
-    argv += [str(BIN_DIR / "initdb"), "-N", "-D", str(data_dir), "-U", "postgres", "-A", "trust"]
+    argv += [
+        str(postgresql_versions.bin_dir(version) / "initdb"),
+        "-N",
+        "-D",
+        str(data_dir),
+        "-U",
+        "postgres",
+        "-A",
+        "trust",
+    ]
     argv += ["--wal-segsize=1"]  # Each new timeline writes a full segment.
     environment = {"PATH": "/usr/bin:/bin", "LC_ALL": "C.UTF-8"}
     subprocess.run(argv, check=True, stdout=subprocess.DEVNULL, cwd="/", env=environment)
@@ -526,18 +538,23 @@ def _template_cluster(template: str) -> Path:
 
 @asynccontextmanager
 async def create_environment(
-    count: int = 3, *, verbose: bool = False, packaged: bool = False, plain: bool = False
+    count: int = 3,
+    *,
+    verbose: bool = False,
+    packaged: bool = False,
+    plain: bool = False,
+    version: int = postgresql_versions.DEFAULT_VERSION,
 ) -> AsyncIterator[Environment]:
     """Yield an environment of ``count`` nodes, none of which runs yet.
 
     The first node has a cluster. With ``packaged``, so do the others, as after a package installation. With ``plain``,
-    every node has a plain data directory instead of Debian's layout.
+    every node has a plain data directory instead of Debian's layout. ``version`` is the major version of PostgreSQL.
     """
     directory = _create_temp_dir("hasys-postgresql-")
-    local_instance_discovery.BIN_DIR_PATTERNS = (str(BIN_DIR),)
+    postgresql_versions.expose_in_this_process()
     try:
         async with anyio.create_task_group() as tasks:
-            env = Environment(directory, tasks, verbose=verbose)
+            env = Environment(directory, tasks, version, verbose=verbose)
             for number in range(1, count + 1):
                 node = Node(env, number)
                 template = "first" if number == 1 else "others" if packaged else ""
