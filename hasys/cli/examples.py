@@ -92,6 +92,7 @@ EXAMPLES: dict[str, list[str]] = {
     "what-if": ["hasys what-if", "hasys what-if n1 --interface eth0"],
     "drill": ["hasys drill web --on n2"],
     "run": ["hasys run n2 -- df -h /srv"],
+    "postgresql status": ["hasys postgresql status db", "hasys postgresql status -o json"],
     "directory status": ["hasys directory status"],
     "directory compare": ["hasys directory compare data/data-data"],
     "volume create": [

@@ -239,6 +239,12 @@ COMMANDS = {
         msg("help_summary.run", "Run a command on a node and record it in the history."),
         _OPERATE,
     ),
+    "postgresql": LazyCommand(
+        "hasys.cli.commands.postgresql",
+        "postgresql",
+        msg("help_summary.postgresql", "Inspect and operate replicated PostgreSQL databases."),
+        _DATA,
+    ),
     "directory": LazyCommand(
         "hasys.cli.commands.directory",
         "directory",

@@ -81,9 +81,9 @@ class Reporter(ChangeSender):
         self._last_reported[ref] = self._pending[ref] = status
         self.schedule_send()
 
-    def set_replica_status(self, ref: Ref, status: pb.CopyStatus) -> None:
-        """Queue the new status of one of this node's replicas."""
-        status.since.CopyFrom(self._now())
+    def set_replica_status(self, ref: Ref, status: pb.CopyStatus, since: Timestamp | None = None) -> None:
+        """Queue the new status of one of this node's replicas, whose state began at ``since`` or else now."""
+        status.since.CopyFrom(self._now() if since is None else since)
         self._pending_replicas[ref] = status
         self.schedule_send()
 

@@ -2179,6 +2179,7 @@ class ResourceView(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     COPIES_FIELD_NUMBER: _builtins.int
     SERVERS_FIELD_NUMBER: _builtins.int
+    DATABASE_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     name: _builtins.str
@@ -2195,6 +2196,10 @@ class ResourceView(_message.Message):
     def servers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """For a load balancer: why each server ("192.0.2.11:80") gets no new clients. The value is empty if it gets them."""
 
+    @_builtins.property
+    def database(self) -> Global___DatabaseView:
+        """For a PostgreSQL: its replicas."""
+
     def __init__(
         self,
         *,
@@ -2205,15 +2210,96 @@ class ResourceView(_message.Message):
         message: _builtins.str = ...,
         copies: _abc.Iterable[Global___CopyView] | None = ...,
         servers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        database: Global___DatabaseView | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["database", b"database"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "copies", b"copies", "kind", b"kind", "message", b"message", "name", b"name", "node", b"node", "servers", b"servers", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "copies", b"copies", "database", b"database", "kind", b"kind", "message", b"message", "name", b"name", "node", b"node", "servers", b"servers", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ResourceView: _TypeAlias = ResourceView  # noqa: Y015
+
+@_typing.final
+class DatabaseView(_message.Message):
+    """Describes the replication of a PostgreSQL database."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRIMARY_FIELD_NUMBER: _builtins.int
+    TIMELINE_FIELD_NUMBER: _builtins.int
+    REPLICAS_FIELD_NUMBER: _builtins.int
+    primary: _builtins.str
+    """The node whose replica was last opened for writing."""
+    timeline: _builtins.int
+    """The timeline on which that replica writes."""
+    @_builtins.property
+    def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___DatabaseReplicaView]:
+        """One for each node of the group."""
+
+    def __init__(
+        self,
+        *,
+        primary: _builtins.str = ...,
+        timeline: _builtins.int = ...,
+        replicas: _abc.Iterable[Global___DatabaseReplicaView] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["primary", b"primary", "replicas", b"replicas", "timeline", b"timeline"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DatabaseView: _TypeAlias = DatabaseView  # noqa: Y015
+
+@_typing.final
+class DatabaseReplicaView(_message.Message):
+    """Describes one node's replica of a PostgreSQL database."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    CAN_TAKE_OVER_FIELD_NUMBER: _builtins.int
+    LAG_FIELD_NUMBER: _builtins.int
+    DETAILS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    state: _builtins.str
+    """The state in CopyStatus, or Unknown if the node is lost."""
+    message: _builtins.str
+    can_take_over: _builtins.bool
+    """The replica is a standby whose data allows a failover to it."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def lag(self) -> _objects_pb2.PostgreSQLLag:
+        """Absent for the primary, and if the lag is unknown."""
+
+    @_builtins.property
+    def details(self) -> _objects_pb2.PostgreSQLReplica:
+        """The node's own report. Empty if the node is lost."""
+
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        state: _builtins.str = ...,
+        message: _builtins.str = ...,
+        can_take_over: _builtins.bool = ...,
+        lag: _objects_pb2.PostgreSQLLag | None = ...,
+        details: _objects_pb2.PostgreSQLReplica | None = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "lag", b"lag"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["can_take_over", b"can_take_over", "codes", b"codes", "details", b"details", "lag", b"lag", "message", b"message", "node", b"node", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DatabaseReplicaView: _TypeAlias = DatabaseReplicaView  # noqa: Y015
 
 @_typing.final
 class CopyView(_message.Message):

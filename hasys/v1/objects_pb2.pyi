@@ -2453,6 +2453,7 @@ class CopyStatus(_message.Message):
     SINCE_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
+    POSTGRESQL_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """Stopped | Crashed | Copying | Rewinding | Starting | Following | InStep | Promoting | Primary | Broken"""
@@ -2469,6 +2470,10 @@ class CopyStatus(_message.Message):
     def history(self) -> Global___DatabaseHistory:
         """Set for a database after a restore, until its primary is chosen."""
 
+    @_builtins.property
+    def postgresql(self) -> Global___PostgreSQLReplica:
+        """Set for a database, from cluster level 21."""
+
     def __init__(
         self,
         *,
@@ -2477,15 +2482,142 @@ class CopyStatus(_message.Message):
         since: _timestamp_pb2.Timestamp | None = ...,
         directory: Global___DirectoryCopy | None = ...,
         history: Global___DatabaseHistory | None = ...,
+        postgresql: Global___PostgreSQLReplica | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "history", b"history", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "history", b"history", "postgresql", b"postgresql", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "directory", b"directory", "history", b"history", "message", b"message", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "directory", b"directory", "history", b"history", "message", b"message", "postgresql", b"postgresql", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___CopyStatus: _TypeAlias = CopyStatus  # noqa: Y015
+
+@_typing.final
+class PostgreSQLReplica(_message.Message):
+    """Holds a node's report about its PostgreSQL server. Values that keep changing are reported every few seconds."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class StandbysEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___PostgreSQLLag: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___PostgreSQLLag | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    TIMELINE_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    ARCHIVER_FIELD_NUMBER: _builtins.int
+    STANDBYS_FIELD_NUMBER: _builtins.int
+    timeline: _builtins.int
+    position: _builtins.int
+    """The byte position up to which the WAL is on disk."""
+    version: _builtins.str
+    """The version of the running server, such as 15.8."""
+    @_builtins.property
+    def archiver(self) -> Global___PostgreSQLArchiver: ...
+    @_builtins.property
+    def standbys(self) -> _containers.MessageMap[_builtins.str, Global___PostgreSQLLag]:
+        """For the primary: the lag of each standby that has connected to it."""
+
+    def __init__(
+        self,
+        *,
+        timeline: _builtins.int = ...,
+        position: _builtins.int = ...,
+        version: _builtins.str = ...,
+        archiver: Global___PostgreSQLArchiver | None = ...,
+        standbys: _abc.Mapping[_builtins.str, Global___PostgreSQLLag] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "position", b"position", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLReplica: _TypeAlias = PostgreSQLReplica  # noqa: Y015
+
+@_typing.final
+class PostgreSQLArchiver(_message.Message):
+    """Holds the state of a PostgreSQL server's WAL archiver."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATE_FIELD_NUMBER: _builtins.int
+    LAST_WAL_FIELD_NUMBER: _builtins.int
+    LAST_TIME_FIELD_NUMBER: _builtins.int
+    PENDING_FIELD_NUMBER: _builtins.int
+    state: _builtins.str
+    """Off | Working | Failing | Stalled. Stalled means that files wait, and that none was archived for a minute."""
+    last_wal: _builtins.str
+    """The file that was archived last."""
+    pending: _builtins.int
+    """The number of files that wait to be archived."""
+    @_builtins.property
+    def last_time(self) -> _timestamp_pb2.Timestamp: ...
+    def __init__(
+        self,
+        *,
+        state: _builtins.str = ...,
+        last_wal: _builtins.str = ...,
+        last_time: _timestamp_pb2.Timestamp | None = ...,
+        pending: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["last_time", b"last_time"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["last_time", b"last_time", "last_wal", b"last_wal", "pending", b"pending", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLArchiver: _TypeAlias = PostgreSQLArchiver  # noqa: Y015
+
+@_typing.final
+class PostgreSQLLag(_message.Message):
+    """Holds the distance between a standby and its primary, as the primary last measured it."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FLUSH_BYTES_FIELD_NUMBER: _builtins.int
+    REPLAY_BYTES_FIELD_NUMBER: _builtins.int
+    TIME_FIELD_NUMBER: _builtins.int
+    flush_bytes: _builtins.int
+    """The WAL that is not on the standby's disk yet."""
+    replay_bytes: _builtins.int
+    """The WAL that queries on the standby do not see yet."""
+    @_builtins.property
+    def time(self) -> _duration_pb2.Duration:
+        """The age of the oldest WAL that is not on the standby's disk yet."""
+
+    def __init__(
+        self,
+        *,
+        flush_bytes: _builtins.int = ...,
+        replay_bytes: _builtins.int = ...,
+        time: _duration_pb2.Duration | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["flush_bytes", b"flush_bytes", "replay_bytes", b"replay_bytes", "time", b"time"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLLag: _TypeAlias = PostgreSQLLag  # noqa: Y015
 
 @_typing.final
 class DatabaseHistory(_message.Message):

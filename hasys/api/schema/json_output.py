@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, seconds
@@ -174,9 +175,28 @@ def _instance_json(instance: api.SeatView) -> dict[str, Any]:
 
 def _resource_json(resource: api.ResourceView) -> dict[str, Any]:
     replicas = [replica_json(replica) for replica in resource.copies]
-    return pick_fields(resource, "kind", "name", "node", "state", "message") | (
-        {"copies": replicas} if replicas else {}
+    return (
+        pick_fields(resource, "kind", "name", "node", "state", "message")
+        | ({"copies": replicas} if replicas else {})
+        | ({"database": database_json(resource.database)} if resource.HasField("database") else {})
     )
+
+
+def database_json(database: api.DatabaseView) -> dict[str, Any]:
+    """Return the JSON representation of a PostgreSQL database. An unknown lag is null."""
+    return {
+        **pick_fields(database, "primary", "timeline"),
+        "replicas": [
+            {
+                **pick_fields(replica, "node", "state", "message", "can_take_over"),
+                "lagBytes": replica.lag.flush_bytes if replica.HasField("lag") else None,
+                "replayLagBytes": replica.lag.replay_bytes if replica.HasField("lag") else None,
+                "lagSeconds": seconds(replica.lag.time) if replica.HasField("lag") else None,
+                "details": MessageToDict(replica.details),
+            }
+            for replica in database.replicas
+        ],
+    }
 
 
 def replica_json(replica: api.CopyView) -> dict[str, Any]:

@@ -19,6 +19,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Ref
 from hasys.lease.wire import parse_secret
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.errors import HasysError, Refused
@@ -50,13 +51,13 @@ BROKEN_RETRY_SECONDS = 30.0
 
 
 ReplicaFactory = Callable[
-    [str, ServicePaths, Callable[[], None], Callable[[str, str], None], Callable[[], Sequence[str]]],
+    [str, ServicePaths, Callable[[], None], Callable[[str, str], None], Callable[[], pb.PostgreSQLSpec]],
     Awaitable[PostgresReplica],
 ]
 """Creates the replica of a PostgreSQL cluster (such as ``15/main``) with the given service paths.
 
 The remaining arguments are a callback for status changes, a callback that receives the reason and cause of an event,
-and a function that returns the client networks.
+and a function that returns the latest spec.
 """
 
 
@@ -68,13 +69,13 @@ def make_replica_factory(secret: Path, quarantine: Quarantine) -> ReplicaFactory
         paths: ServicePaths,
         on_change: Callable[[], None],
         on_event: Callable[[str, str], None],
-        clients: Callable[[], Sequence[str]],
+        get_spec: Callable[[], pb.PostgreSQLSpec],
     ) -> PostgresReplica:
         pg_cluster = await DiskThreadPool().run(find_cluster, cluster)
         group = paths.instance.group.removeprefix(REPLICA_GROUP_PREFIX)
         password = await to_thread.run_sync(derive_replication_password, secret, group, paths.instance.name)
         return PostgresReplica(
-            pg_cluster, paths, paths.instance.node, password, on_change, on_event, clients, quarantine=quarantine
+            pg_cluster, paths, paths.instance.node, password, on_change, on_event, get_spec, quarantine=quarantine
         )
 
     return open_replica
@@ -154,6 +155,7 @@ class ManagedReplica(ReplicaRecordClient):
         self._rebuild: _RebuildRequest | None = None
         self._history: DatabaseHistory | None = None
         """What the files say about the replica's past. It is read only while the record names no primary."""
+        self._last_report = pb.CopyStatus()
 
     @property
     def cgroup(self) -> Path:
@@ -280,8 +282,9 @@ class ManagedReplica(ReplicaRecordClient):
             helpers = Cgroup(context.base_cgroup.path / AGENT_DIR / f"{group}.{name}")
             paths = ServicePaths(instance, Cgroup(self.cgroup), helpers, context.records, context.outputs)
             self._replica = await context.open_replica(
-                self.spec.cluster, paths, self._on_change, self._on_event, lambda: self.spec.clients
+                self.spec.cluster, paths, self._on_change, self._on_event, lambda: self.spec
             )
+            self._replica.details.on_change = lambda: self._report_status(self.status)
         return self._replica
 
     @property
@@ -341,7 +344,11 @@ class ManagedReplica(ReplicaRecordClient):
             self._history = None
         elif self._history is not None:
             status.history.CopyFrom(pb.DatabaseHistory(**asdict(self._history)))
-        self._context.reporter.set_replica_status(self.ref, status)
+        if self._replica is not None and self._context.cache.level >= cluster_level.POSTGRESQL_OPERATIONS:
+            status.postgresql.CopyFrom(self._replica.details.merged())
+        previous, self._last_report = self._last_report, status
+        since = previous.since if (previous.state, previous.message) == (status.state, status.message) else None
+        self._context.reporter.set_replica_status(self.ref, status, since)
 
     def _on_event(self, reason: str, cause: str) -> None:
         self._context.reporter.record_event(reason, self.ref, self.record.epoch, cause)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from subprocess import SubprocessError
 
 import anyio
@@ -23,12 +24,16 @@ from hasys.resources.postgresql.promotion import PrimaryRole
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.rebuild import rebuild_replica
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.replica_details import ReplicaDetails
+from hasys.resources.postgresql.replication_metrics import report_replication_metrics
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
+from hasys.resources.postgresql.side_tasks import run_with_side_tasks
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.resources.postgresql.standby import StandbyRole
 from hasys.resources.postgresql.standby_backup_session import BaseBackup
 from hasys.util.quarantine import Quarantine
+from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
@@ -56,21 +61,21 @@ class PostgresReplica:
         password: str,
         on_change: Callable[[], None],
         record_event: Callable[[str, str], None] = lambda reason, cause: None,
-        clients: Callable[[], Sequence[str]] = tuple,
+        get_spec: Callable[[], pb.PostgreSQLSpec] = pb.PostgreSQLSpec,
         *,
         quarantine: Quarantine,
     ) -> None:
         """Create the replica.
 
         ``on_change`` is called when :attr:`status` changes. ``record_event`` receives the reason and the one-line cause
-        of an event (PartnerJoined, PartnerDropped, CommitUnconfirmed, CommitsDropped, ForeignStart). ``clients``
-        returns the networks whose clients may log in with a password.
+        of an event (PartnerJoined, PartnerDropped, CommitUnconfirmed, CommitsDropped, ForeignStart). ``get_spec``
+        returns the latest spec of the resource.
         """
         run_dir = paths.records.directory.parent  # Only root can access this directory.
         runtime_file = (
             run_dir.with_name(f"{run_dir.name}-postgresql") / f"{paths.instance.group}-{paths.instance.name}.conf"
         )
-        settings = ManagedConfig(cluster, runtime_file, clients)
+        settings = ManagedConfig(cluster, runtime_file, lambda: get_spec().clients)
 
         def on_foreign_start(cause: str) -> None:
             if settings.persistent_file.exists():  # A running server is expected when hasys first adopts it.
@@ -81,12 +86,17 @@ class PostgresReplica:
             quarantine, cluster, paths.instance.group.removeprefix(REPLICA_GROUP_PREFIX), paths.instance.name
         )
         self._context = ReplicaContext(
-            cluster, node, password, server, settings, write_probe, quarantine_writer, on_change, record_event
+            cluster, node, password, server, settings, write_probe, quarantine_writer, on_change, record_event, get_spec
         )
 
     @property
     def status(self) -> ReplicaStatus:
         return self._context.status
+
+    @property
+    def details(self) -> ReplicaDetails:
+        """The details that the node reports together with the status."""
+        return self._context.details
 
     @property
     def is_disk_hung(self) -> bool:
@@ -105,8 +115,11 @@ class PostgresReplica:
         Failures are shown in :attr:`status` and retried. If a retry cannot help, set the state to ``Broken`` and raise
         ``PermanentError``.
         """
+        side_tasks = [
+            partial(report_replication_metrics, self._context),
+        ]
         try:
-            await StandbyRole(self._context, store, get_primary).run()
+            await run_with_side_tasks(StandbyRole(self._context, store, get_primary).run, side_tasks)
         except PermanentError as e:
             self._context.set_state(ReplicaState.BROKEN, str(e))
             raise
@@ -142,8 +155,12 @@ class PostgresReplica:
         ``may_kill`` returns True.
         """
         context = self._context
+        side_tasks = [
+            partial(report_replication_metrics, context, peers),
+        ]
         try:
-            await PrimaryRole(context, store, wait_for_permit).run(peers, allow_alone)
+            role = PrimaryRole(context, store, wait_for_permit)
+            await run_with_side_tasks(partial(role.run, peers, allow_alone), side_tasks)
         except StartFailed as e:
             result = ServiceExit(str(e), e.code)
         except QueryFailed as e:

@@ -9,8 +9,10 @@ from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
+from hasys.resources.postgresql.replica_details import ReplicaDetails
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ManagedConfig
+from hasys.v1 import objects_pb2 as pb
 
 
 @dataclass
@@ -27,7 +29,10 @@ class ReplicaContext:
     on_change: Callable[[], None]
     record_event: Callable[[str, str], None]
     """Record an event, given its reason and a one-line cause."""
+    get_spec: Callable[[], pb.PostgreSQLSpec] = pb.PostgreSQLSpec
+    """Return the latest spec that this node knows."""
     status: ReplicaStatus = field(default_factory=ReplicaStatus)
+    details: ReplicaDetails = field(default_factory=ReplicaDetails)
 
     def set_state(self, state: ReplicaState, message: str = "", **fields: object) -> None:
         """Update the status, and call ``on_change`` if a reported field has changed.

@@ -33,7 +33,7 @@ from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
 from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
-from hasys.store.leader import directory_replica_status, farm_status
+from hasys.store.leader import database_status, directory_replica_status, farm_status
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.controllers import Controllers
 from hasys.store.leader.farm_instance_controller import instance_blocking_rollout
@@ -266,6 +266,8 @@ class StatusBuilder:
                 active = status.assignment.node
                 if obj.HasField("virtual_ip") and (not active or applies_to_node(obj.virtual_ip.spec, active)):
                     result.addresses.append(obj.virtual_ip.spec.address.partition("/")[0])
+                if obj.HasField("postgresql"):
+                    result.resources[-1].database.CopyFrom(database_status.database_view(group, obj.postgresql, view))
                 if view is not None and obj.HasField("postgresql"):
                     _add_database_replicas(result.resources[-1], obj.postgresql.status.copies, view)
                 if obj.HasField("replicated_directory"):

@@ -37,6 +37,7 @@ from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.resources.postgresql.driver import PostgreSQLDriver
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaStatus
 from hasys.resources.postgresql.replica import PostgresReplica
+from hasys.resources.postgresql.replica_details import ReplicaDetails
 from hasys.resources.virtual_ip.addresses import AssignedAddress, Link
 from hasys.resources.virtual_ip.driver import VirtualIPDriver
 from hasys.resources.volume.drbd import DrbdAdmin
@@ -345,6 +346,7 @@ class FakeReplica:
     def __init__(self, name: str, log: list[str]) -> None:
         self.name, self.log = name, log
         self.status = ReplicaStatus()
+        self.details = ReplicaDetails()
         self.is_disk_hung = False
         self.checkpoint_time = 0.0
 

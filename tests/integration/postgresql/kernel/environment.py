@@ -39,6 +39,7 @@ from hasys.resources.postgresql.local_instance_discovery import PostgresCluster,
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.util.quarantine import Quarantine
+from hasys.v1 import objects_pb2 as pb
 from tests.support.databases import postgresql_versions
 
 BIN_DIR = postgresql_versions.bin_dir()
@@ -193,7 +194,14 @@ class Node:
             outputs,
         )
         self.replica = PostgresReplica(
-            self.cluster, paths, self.name, PASSWORD, self._on_change, self._on_event, quarantine=self.quarantine
+            self.cluster,
+            paths,
+            self.name,
+            PASSWORD,
+            self._on_change,
+            self._on_event,
+            lambda: self.env.spec,
+            quarantine=self.quarantine,
         )
 
     def _on_change(self) -> None:
@@ -386,6 +394,8 @@ class Environment:
         self.started_at, self.host_offset = anyio.current_time(), next(_HOST_OFFSETS)
         self.cgroup = Cgroup(find_mount() / f"hasys.{directory.name}")
         self.store = FakeStore()
+        self.spec = pb.PostgreSQLSpec()
+        """The spec of the resource, which every node sees."""
         self.nodes: list[Node] = []
 
     async def wait_until(self, condition: Callable[[], bool], timeout: float = 60.0, description: str = "") -> None:

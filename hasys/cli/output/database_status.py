@@ -1,0 +1,73 @@
+"""The summary and the table of replicas that show the status of a PostgreSQL database."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from rich.console import RenderableType
+from rich.text import Text
+
+from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.protobuf_time_conversion import format_duration
+from hasys.cli.output.printing import make_table, make_time_formatter
+from hasys.cli.output_translation import translate
+from hasys.model.coded_messages import join_texts, msg
+from hasys.model.data_rate_and_size_units import format_bytes
+from hasys.v1 import api_pb2 as api
+
+COLUMNS = ("NODE", "STATE", "CAN TAKE OVER", "TIMELINE", "LAG", "REPLAY LAG", "VERSION", "MESSAGE")
+
+
+def render_database(group: str, resource: api.ResourceView) -> list[RenderableType]:
+    """Return the heading, the table of replicas and the summary lines of one database."""
+    database = resource.database
+    heading = msg("database_status.heading", "PostgreSQL {group}/{name}", group=group, name=resource.name)
+    return [
+        Text(translate(heading), style="bold"),
+        make_table(COLUMNS, map(_replica_row, database.replicas)),
+        *(Text(translate(line)) for describe in _SUMMARIES for line in describe(database)),
+    ]
+
+
+def _replica_row(replica: api.DatabaseReplicaView) -> Sequence[str]:
+    lag, has_lag = replica.lag, replica.HasField("lag")
+    delay = f" ({format_duration(lag.time)})" if lag.time.seconds else ""
+    return (
+        replica.node,
+        replica.state,
+        "yes" if replica.can_take_over else "no",
+        str(replica.details.timeline or "-"),
+        format_bytes(lag.flush_bytes) + delay if has_lag else "-",
+        format_bytes(lag.replay_bytes) if has_lag else "-",
+        replica.details.version or "-",
+        get_prose(replica, "message"),
+    )
+
+
+def _describe_archive(database: api.DatabaseView) -> Iterator[str]:
+    """Describe the archiver of each server that archives, or say that the primary does not."""
+    for replica in database.replicas:
+        archiver = replica.details.archiver
+        if archiver.state == "Off" and replica.state == "Primary":
+            yield msg("database_status.archive_off", "WAL archive: off")
+        elif archiver.state not in ("", "Off"):
+            parts = [archiver.state]
+            if archiver.last_wal:
+                time = make_time_formatter()(archiver.last_time)
+                parts.append(
+                    msg("database_status.archive_last", "last file {file} at {time}", file=archiver.last_wal, time=time)
+                )
+            if archiver.pending:
+                parts.append(msg("database_status.archive_pending", "files waiting: {count}", count=archiver.pending))
+            yield msg(
+                "database_status.archive",
+                "WAL archive on {node}: {state}",
+                node=replica.node,
+                state=join_texts(", ", [translate(part) for part in parts]),
+            )
+
+
+_SUMMARIES: Sequence[Callable[[api.DatabaseView], Iterator[str]]] = (
+    _describe_archive,
+)  # fmt: skip
+"""The functions that yield the lines below the table."""

@@ -1,0 +1,94 @@
+"""Report the timeline, the WAL position and the archiver of a running server, and the lag of a primary's standbys."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import anyio
+
+from hasys.resources.postgresql.interfaces import Peer, ReplicaState
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
+from hasys.resources.postgresql.standby_lag import LagTracker, StandbyPosition
+from hasys.v1 import objects_pb2 as pb
+
+INTERVAL_SECONDS = 5.0
+"""The interval between measurements, and therefore the minimum time between two reports to the store."""
+STATE_CHECK_SECONDS = 0.5
+"""The interval between checks for a change of state, which is measured at once."""
+ARCHIVE_STALL_SECONDS = 60.0
+"""The time for which a file must wait, while no file is archived, until the archiver counts as stalled."""
+_PART = "replication"
+_SERVING_STATES = (ReplicaState.PRIMARY, ReplicaState.IN_SYNC, ReplicaState.FOLLOWING, ReplicaState.PROMOTING)
+_SERVER_QUERY = """
+select split_part(current_setting('server_version'), ' ', 1) as version, pg_is_in_recovery() as is_standby,
+  (case when pg_is_in_recovery() then greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
+   else pg_current_wal_flush_lsn() end - '0/0')::bigint as position,
+  current_setting('archive_mode') as archive_mode, coalesce(last_archived_wal, '') as last_wal,
+  extract(epoch from last_archived_time)::bigint as last_time,
+  coalesce(last_failed_time > coalesce(last_archived_time, '-infinity'), false) as has_failed, ready.pending,
+  coalesce(extract(epoch from now() - greatest(ready.oldest, last_archived_time)), 0)::float8 as idle_seconds
+from pg_stat_archiver,
+  (select count(*) as pending, min(modification) as oldest from pg_ls_archive_statusdir()
+   where name like '%.ready') as ready
+"""
+# A standby that has diverged reports a position on its old timeline. Only WAL that this server has sent counts.
+_STANDBYS_QUERY = """
+select application_name as name, (least(flush_lsn, sent_lsn) - '0/0')::bigint as flushed,
+  (least(replay_lsn, sent_lsn) - '0/0')::bigint as replayed
+from pg_stat_replication where usename = 'hasys' and flush_lsn is not null and replay_lsn is not null
+"""
+
+
+async def report_replication_metrics(context: ReplicaContext, peers: Callable[[], Sequence[Peer]] = tuple) -> None:
+    """Keep the replica's details up to date until cancelled, and then remove them."""
+    session, tracker = Session(context.cluster), LagTracker()
+    try:
+        while True:
+            state, details = context.status.state, pb.PostgreSQLReplica()
+            if state in _SERVING_STATES:
+                try:
+                    details = await _measure(session, tracker, {peer.name for peer in peers()})
+                except QueryFailed:  # The role reports why the server does not answer.
+                    details = pb.PostgreSQLReplica()
+                details.timeline = context.status.timeline
+            else:
+                session.close()
+            context.details.set(_PART, details)
+            with anyio.move_on_after(INTERVAL_SECONDS):
+                while context.status.state is state:  # noqa: ASYNC110  # A short delay merges quick changes.
+                    await anyio.sleep(STATE_CHECK_SECONDS)
+    finally:
+        session.close()
+        context.details.set(_PART, pb.PostgreSQLReplica())
+
+
+async def _measure(session: Session, tracker: LagTracker, nodes: set[str]) -> pb.PostgreSQLReplica:
+    row = (await session.query(_SERVER_QUERY))[0]
+    details = pb.PostgreSQLReplica(version=row["version"], position=row["position"], archiver=archiver_status(row))
+    if not row["is_standby"]:
+        # This query comes second, so that WAL written between the two does not count as lag.
+        rows = await session.query(_STANDBYS_QUERY)
+        connected = {r["name"]: StandbyPosition(r["flushed"], r["replayed"]) for r in rows if r["name"] in nodes}
+        for name, lag in tracker.observe(anyio.current_time(), row["position"], connected).items():
+            if name in nodes:
+                standby = details.standbys[name]
+                standby.flush_bytes, standby.replay_bytes = lag.flush_bytes, lag.replay_bytes
+                # Two significant digits keep a standby that is down from causing a report at every interval.
+                standby.time.FromSeconds(int(float(f"{lag.seconds:.2g}")))
+    return details
+
+
+def archiver_status(row: Any) -> pb.PostgreSQLArchiver:
+    """Return the state of the archiver from a row of the server query."""
+    if row["archive_mode"] == "off" or (row["is_standby"] and row["archive_mode"] != "always"):
+        return pb.PostgreSQLArchiver(state="Off")
+    archiver = pb.PostgreSQLArchiver(state="Working", last_wal=row["last_wal"], pending=row["pending"])
+    if row["last_time"] is not None:
+        archiver.last_time.FromSeconds(row["last_time"])
+    if row["pending"] and row["has_failed"]:
+        archiver.state = "Failing"
+    elif row["pending"] and row["idle_seconds"] > ARCHIVE_STALL_SECONDS:
+        archiver.state = "Stalled"
+    return archiver

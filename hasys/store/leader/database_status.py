@@ -1,0 +1,32 @@
+"""Build the status of a PostgreSQL database from its replica record and the reports of its nodes."""
+
+from __future__ import annotations
+
+from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.model.cluster_view import ClusterView
+from hasys.placement.node_conditions import condition_of
+from hasys.store.record_conversion import replica_record_of
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+
+def database_view(group: pb.Group, database: pb.PostgreSQL, view: ClusterView | None) -> api.DatabaseView:
+    """Return the status of a database. The report of a node that may be down is replaced by the state ``Unknown``."""
+    record = replica_record_of(group.status.copies.get(database.metadata.name, pb.Copies()))
+    reports = {node: report for node, report in database.status.copies.items() if _is_reachable(node, view)}
+    primary = reports.get(record.primary, pb.CopyStatus())
+    result = api.DatabaseView(primary=record.primary, timeline=record.line)
+    for node in sorted(candidate.name for candidate in group.spec.nodes):
+        replica = result.replicas.add(node=node, state="Unknown")
+        if (report := reports.get(node)) is not None:
+            replica.state = report.state
+            replica.can_take_over = node != record.primary and record.can_serve(node) and report.state == "InStep"
+            set_prose(replica, message=get_prose(report, "message"))
+            replica.details.CopyFrom(report.postgresql)
+        if node in primary.postgresql.standbys:
+            replica.lag.CopyFrom(primary.postgresql.standbys[node])
+    return result
+
+
+def _is_reachable(node: str, view: ClusterView | None) -> bool:
+    return view is not None and node in view.nodes and not condition_of(view.nodes[node], view).is_lost
