@@ -2926,6 +2926,7 @@ class PostgreSQLSpec(_message.Message):
     RESTART_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
     ON_START_FAILURE_FIELD_NUMBER: _builtins.int
+    BACKUP_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     """A Debian cluster name such as 15/main, or the absolute path of the data directory. It must be the same on every node."""
     first_copy: _builtins.str
@@ -2940,6 +2941,10 @@ class PostgreSQLSpec(_message.Message):
     def restart(self) -> Global___Restart: ...
     @_builtins.property
     def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def backup(self) -> Global___PostgreSQLBackup:
+        """Archives the WAL and takes scheduled backups with pgBackRest."""
+
     def __init__(
         self,
         *,
@@ -2950,14 +2955,75 @@ class PostgreSQLSpec(_message.Message):
         restart: Global___Restart | None = ...,
         after: _abc.Iterable[_builtins.str] | None = ...,
         on_start_failure: Global___OnFailure.ValueType = ...,
+        backup: Global___PostgreSQLBackup | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["restart", b"restart"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "restart", b"restart"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "alone", b"alone", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "on_start_failure", b"on_start_failure", "restart", b"restart"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "alone", b"alone", "backup", b"backup", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "on_start_failure", b"on_start_failure", "restart", b"restart"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PostgreSQLSpec: _TypeAlias = PostgreSQLSpec  # noqa: Y015
+
+@_typing.final
+class PostgreSQLBackup(_message.Message):
+    """Defines where pgBackRest stores the WAL and the backups of a PostgreSQL, and when it takes a backup."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STANZA_FIELD_NUMBER: _builtins.int
+    REPOSITORY_FIELD_NUMBER: _builtins.int
+    CONFIG_FIELD_NUMBER: _builtins.int
+    FULL_EVERY_FIELD_NUMBER: _builtins.int
+    DIFFERENTIAL_EVERY_FIELD_NUMBER: _builtins.int
+    START_AT_FIELD_NUMBER: _builtins.int
+    KEEP_FULL_FIELD_NUMBER: _builtins.int
+    ARCHIVE_TIMEOUT_FIELD_NUMBER: _builtins.int
+    PORT_FIELD_NUMBER: _builtins.int
+    stanza: _builtins.str
+    """The name of the database in the repository."""
+    repository: _builtins.str
+    """A directory that all nodes share, such as an NFS mount. If absent, the configuration file of pgBackRest defines the repository."""
+    config: _builtins.str
+    """The configuration file of pgBackRest on every node. If absent, pgBackRest reads its default file, or no file if `repository` is set."""
+    start_at: _builtins.str
+    """The time of day on the Active at which a backup starts if its interval is at least 24h."""
+    keep_full: _builtins.int
+    """The number of full backups to keep. If absent, the configuration of pgBackRest decides, which by default deletes nothing."""
+    port: _builtins.int
+    """The TCP port on which a standby serves its files during a backup. If absent, the port of PostgreSQL plus 4000."""
+    @_builtins.property
+    def full_every(self) -> _duration_pb2.Duration:
+        """The interval between full backups. With 0s, hasys starts no backup by itself."""
+
+    @_builtins.property
+    def differential_every(self) -> _duration_pb2.Duration:
+        """The interval between differential backups. With 0s, every backup is a full one."""
+
+    @_builtins.property
+    def archive_timeout(self) -> _duration_pb2.Duration:
+        """The longest time for which a commit stays in an unfinished WAL segment, which cannot be archived. With 0s, your own archive_timeout applies."""
+
+    def __init__(
+        self,
+        *,
+        stanza: _builtins.str = ...,
+        repository: _builtins.str = ...,
+        config: _builtins.str = ...,
+        full_every: _duration_pb2.Duration | None = ...,
+        differential_every: _duration_pb2.Duration | None = ...,
+        start_at: _builtins.str = ...,
+        keep_full: _builtins.int = ...,
+        archive_timeout: _duration_pb2.Duration | None = ...,
+        port: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archive_timeout", b"archive_timeout", "differential_every", b"differential_every", "full_every", b"full_every"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_timeout", b"archive_timeout", "config", b"config", "differential_every", b"differential_every", "full_every", b"full_every", "keep_full", b"keep_full", "port", b"port", "repository", b"repository", "stanza", b"stanza", "start_at", b"start_at"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLBackup: _TypeAlias = PostgreSQLBackup  # noqa: Y015
 
 @_typing.final
 class ReplicatedDirectory(_message.Message):

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.api.schema.postgresql_backup_validation import check_backup_spec
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -20,6 +22,16 @@ def _check_against_state(ref: Ref, database: pb.PostgreSQL, state: PendingState)
     yield from state.check_no_conflicting_claims(ref, database)
 
 
+def _check_spec(database: pb.PostgreSQL) -> Iterator[Problem]:
+    yield from check_backup_spec(database.spec)
+
+
+def _required_cluster_level(database: pb.PostgreSQL) -> tuple[str, int] | None:
+    if database.spec.HasField("backup"):
+        return msg("feature.postgresql_backup", "a PostgreSQL backup"), cluster_level.POSTGRESQL_OPERATIONS
+    return None
+
+
 def _format_replicas(database: pb.PostgreSQL) -> str:
     return " ".join(f"{node}:{replica.state}" for node, replica in sorted(database.status.copies.items()))
 
@@ -31,6 +43,8 @@ KIND = ResourceKind[pb.PostgreSQL](
     aliases=("pg", "postgres"),
     message=pb.PostgreSQL,
     level=4,
+    feature_level=_required_cluster_level,
+    check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),
     claims=lambda database: {"cluster": database.spec.cluster},

@@ -1,0 +1,138 @@
+"""Build and run the pgBackRest command lines for a database.
+
+hasys writes no pgBackRest configuration file. It passes the options that it knows on the command line. All others, and
+every credential, stay in the user's file.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+import anyio
+from anyio import to_thread
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, setpriv_prefix
+from hasys.v1 import objects_pb2 as pb
+
+PROGRAM = "pgbackrest"
+SEARCH_PATH = "/usr/local/bin:/usr/bin:/bin"
+QUERY_TIMEOUT_SECONDS = 120.0
+"""The timeout for a command that copies no data."""
+_COMMANDS_WITH_DATA_DIRECTORY = frozenset(
+    ("archive-get", "archive-push", "backup", "restore", "stanza-create", "stanza-upgrade")
+)
+"""The commands that take ``--pg1-path``. pgBackRest rejects an option that a command does not use."""
+_ERROR = re.compile(r"ERROR: \[\d+\]: (.*)", re.DOTALL)
+_MAX_ERROR_CHARS = 400
+
+
+class PgBackRestFailed(HasysError):
+    """pgBackRest failed, timed out or is not installed."""
+
+    def __init__(self, message: str, exit_status: int | None = None) -> None:
+        super().__init__(message)
+        self.exit_status = exit_status
+        """The exit status, which is pgBackRest's error code, or None if the program did not exit by itself."""
+
+
+@dataclass(frozen=True, slots=True)
+class PgBackRest:
+    """pgBackRest for one replica on this node."""
+
+    cluster: PostgresCluster
+    spec: pb.PostgreSQLBackup
+
+    def argv(self, command: str, *arguments: str) -> list[str]:
+        """Return the command line for a pgBackRest command, which must run as the server's user.
+
+        ``--pg1-path`` is the replica's data directory, unless ``arguments`` name another one.
+        """
+        spec = self.spec
+        options = [f"--stanza={spec.stanza}"]
+        if spec.config:
+            options.append(f"--config={spec.config}")
+        elif spec.repository:  # A file that differs between the nodes must not have an effect.
+            options.append("--no-config")
+            if command in ("archive-push", "backup"):
+                options.append("--compress-type=zst")
+        if spec.repository:
+            options.append(f"--repo1-path={spec.repository}")
+        if command in _COMMANDS_WITH_DATA_DIRECTORY and not any(item.startswith("--pg1-path=") for item in arguments):
+            options.append(f"--pg1-path={self.cluster.data}")
+        return [PROGRAM, *options, command, *arguments]
+
+    def archive_command(self) -> str:
+        """Return the value for PostgreSQL's ``archive_command``."""
+        return f"{_as_setting(self.argv('archive-push'))} %p"
+
+    def restore_command(self, *options: str) -> str:
+        """Return the value for PostgreSQL's ``restore_command``."""
+        return f'{_as_setting(self.argv("archive-get", *options))} %f "%p"'
+
+    async def run(self, command: str, *arguments: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> str:
+        """Run a command and return its standard output. Raise :class:`PgBackRestFailed` on failure."""
+        options = ("--log-level-console=off", "--log-level-stderr=error")
+        return await run_as_user(self.cluster.user, self.argv(command, *options, *arguments), timeout)
+
+
+async def run_as_user(user: str, argv: Sequence[str], timeout: float) -> str:
+    """Run a pgBackRest command line and return its standard output. Raise :class:`PgBackRestFailed` on failure.
+
+    The processes end with the agent. Cancellation kills them without waiting for them, because they may hang on a
+    network file system, and that must not delay a failover.
+    """
+    if shutil.which(PROGRAM, path=SEARCH_PATH) is None:
+        raise PgBackRestFailed(
+            msg("postgresql_backup.not_installed", "pgBackRest is not installed; install the package pgbackrest")
+        )
+    setpriv = setpriv_prefix(user)[:-1] or ["setpriv"]
+    process = subprocess.Popen(  # noqa: ASYNC220  # anyio would wait for a killed process.
+        [*setpriv, "--pdeathsig=TERM", "--", *argv],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        encoding="utf-8",
+        errors="replace",
+        cwd="/",
+        env={"LC_ALL": "C", "PATH": SEARCH_PATH},
+        start_new_session=True,
+    )
+    try:
+        with anyio.fail_after(timeout):
+            # The separate limiter keeps a long backup from occupying one of the agent's few threads.
+            stdout, stderr = await to_thread.run_sync(
+                process.communicate, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1)
+            )
+    except TimeoutError:
+        raise PgBackRestFailed(
+            msg("postgresql_backup.timeout", "pgBackRest did not finish within {seconds:g} s", seconds=timeout)
+        ) from None
+    finally:
+        if process.returncode is None:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+    if process.returncode:
+        raise PgBackRestFailed(describe_failure(stderr or f"exit status {process.returncode}"), process.returncode)
+    return stdout
+
+
+def describe_failure(output: str) -> str:
+    """Return pgBackRest's error message as a single line."""
+    match = _ERROR.search(output)
+    line = " ".join((match[1] if match else output).split())
+    return msg("postgresql_backup.pgbackrest_failed", "pgBackRest: {output}", output=line[:_MAX_ERROR_CHARS])
+
+
+def _as_setting(argv: Sequence[str]) -> str:
+    """Return a shell command in which PostgreSQL finds no placeholder."""
+    return shlex.join(argv).replace("%", "%%")
