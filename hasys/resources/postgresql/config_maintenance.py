@@ -18,15 +18,16 @@ import anyio
 from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import PostgresServer
-from hasys.resources.postgresql.settings import ManagedConfig
+from hasys.resources.postgresql.settings import CONDITIONAL_SETTINGS, ManagedConfig
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
 log = logging.getLogger(__name__)
 
 REFRESH_SECONDS = 10.0
 """The interval between refreshes on a primary."""
-_USER_SSL_QUERY = """
-select setting from pg_file_settings where name = 'ssl' and sourcefile <> all($1::text[]) order by seqno desc limit 1
+_USER_VALUES_QUERY = """
+select lower(name), setting from pg_file_settings
+where lower(name) = any($2::text[]) and sourcefile <> all($1::text[]) order by seqno
 """
 _TRUE_VALUES = ("on", "true", "yes", "1")
 _OVERRIDE_QUERY = """
@@ -57,29 +58,49 @@ async def refresh_primary_config_forever(context: ReplicaContext) -> NoReturn:
         session = Session(context.cluster)
         try:
             with suppress(QueryFailed):  # Other tasks decide whether the server has failed.
-                await _refresh(context, session)
+                await refresh_config(context, session)
         finally:
             session.close()
 
 
 async def refresh_standby_config(context: ReplicaContext) -> None:
     """Refresh the settings and the access rules once. Raise ``QueryFailed`` on failure."""
-    await _refresh(context, context.server.session, access=True)
+    await refresh_config(context, context.server.session, access=True)
 
 
-async def _refresh(context: ReplicaContext, session: Session, *, access: bool = False) -> None:
-    """Adapt WAL retention to the free space, yield to the user's certificate, and keep other starts disabled."""
-    rows = await session.query(_USER_SSL_QUERY, context.settings.managed_paths)
-    has_certificate = bool(rows) and rows[0]["setting"].lower() in _TRUE_VALUES
+async def refresh_config(context: ReplicaContext, session: Session, *, access: bool = False) -> None:
+    """Bring hasys's settings up to date on a running server. Raise ``QueryFailed`` on failure.
+
+    This adapts WAL retention to the free space, applies what the spec requires, drops overrides that the user's own
+    values have made unnecessary, and keeps other starts disabled.
+    """
+    rows = await session.query(_USER_VALUES_QUERY, context.settings.managed_paths, ["ssl", *CONDITIONAL_SETTINGS])
+    user_values = {row[0]: row[1] for row in rows}
+    has_certificate = user_values.pop("ssl", "").lower() in _TRUE_VALUES
     try:
-        if await context.cluster.threads.run(context.settings.refresh, has_certificate):
+        if await context.cluster.threads.run(context.settings.refresh, has_certificate, user_values):
             context.server.reload()
+        await _reset_altered_requirements(context, session)
         if access and await context.cluster.threads.run(context.settings.write_access_rules, ()):
             context.server.reload()
         # A server that an earlier version of hasys started may still have starts enabled.
         await context.cluster.threads.run(context.settings.disable_autostart)
     except OSError as e:  # The server keeps its current settings, and the next call retries.
         log.warning("cannot refresh the settings of %s: %s", context.cluster.name, e)
+
+
+async def _reset_altered_requirements(context: ReplicaContext, session: Session) -> None:
+    """Undo ``ALTER SYSTEM`` for the settings that the spec requires.
+
+    Other overrides are left to the primary role, which must first tell the store that commits may have been unsafe.
+    """
+    if required := {setting.name for setting in context.settings.required()}:
+        for name in required.intersection(
+            await context.cluster.threads.run(context.settings.find_alter_system_overrides)
+        ):
+            log.warning("resetting %s in %s, because the resource's spec overrides it", name, context.cluster.name)
+            await session.query(f"alter system reset {name}")
+            context.server.reload()
 
 
 async def is_overridden(server: PostgresServer, settings: ManagedConfig, name: str) -> bool:

@@ -26,6 +26,7 @@ from hasys.resources.postgresql.rebuild import rebuild_replica
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.replica_details import ReplicaDetails
 from hasys.resources.postgresql.replication_metrics import report_replication_metrics
+from hasys.resources.postgresql.required_settings import required_by_spec
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
 from hasys.resources.postgresql.side_tasks import run_with_side_tasks
@@ -75,7 +76,13 @@ class PostgresReplica:
         runtime_file = (
             run_dir.with_name(f"{run_dir.name}-postgresql") / f"{paths.instance.group}-{paths.instance.name}.conf"
         )
-        settings = ManagedConfig(cluster, runtime_file, lambda: get_spec().clients)
+        settings = ManagedConfig(
+            cluster,
+            runtime_file,
+            lambda: get_spec().clients,
+            required=lambda: required_by_spec(get_spec(), cluster),
+            node=node,
+        )
 
         def on_foreign_start(cause: str) -> None:
             if settings.persistent_file.exists():  # A running server is expected when hasys first adopts it.
@@ -119,7 +126,9 @@ class PostgresReplica:
             partial(report_replication_metrics, self._context),
         ]
         try:
-            await run_with_side_tasks(StandbyRole(self._context, store, get_primary).run, side_tasks)
+            await self._context.restarter.run(
+                lambda: run_with_side_tasks(StandbyRole(self._context, store, get_primary).run, side_tasks)
+            )
         except PermanentError as e:
             self._context.set_state(ReplicaState.BROKEN, str(e))
             raise
@@ -158,9 +167,13 @@ class PostgresReplica:
         side_tasks = [
             partial(report_replication_metrics, context, peers),
         ]
-        try:
+
+        async def run_role() -> None:
             role = PrimaryRole(context, store, wait_for_permit)
             await run_with_side_tasks(partial(role.run, peers, allow_alone), side_tasks)
+
+        try:
+            await context.restarter.run(run_role)
         except StartFailed as e:
             result = ServiceExit(str(e), e.code)
         except QueryFailed as e:

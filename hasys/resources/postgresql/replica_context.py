@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cached_property
 
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.resources.postgresql.planned_restart import PlannedRestarter
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.replica_details import ReplicaDetails
 from hasys.resources.postgresql.server import PostgresServer
@@ -33,6 +35,10 @@ class ReplicaContext:
     """Return the latest spec that this node knows."""
     status: ReplicaStatus = field(default_factory=ReplicaStatus)
     details: ReplicaDetails = field(default_factory=ReplicaDetails)
+
+    @cached_property
+    def restarter(self) -> PlannedRestarter:
+        return PlannedRestarter(self)
 
     def set_state(self, state: ReplicaState, message: str = "", **fields: object) -> None:
         """Update the status, and call ``on_change`` if a reported field has changed.

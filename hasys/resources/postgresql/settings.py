@@ -18,6 +18,8 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from types import MappingProxyType
+from typing import TYPE_CHECKING
 
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
@@ -31,6 +33,9 @@ from hasys.resources.postgresql.atomic_file_io import (
     write_file,
 )
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME, PostgresCluster
+
+if TYPE_CHECKING:
+    from hasys.resources.postgresql.required_settings import RequiredSetting
 
 ROLE = "hasys"
 """The database role that hasys uses for the local server, and that standbys use for their primary."""
@@ -68,6 +73,9 @@ _FORMER_STANDBY = ("primary_slot_name", "archive_cleanup_command", "recovery_end
 standby, where they would name a missing slot, delete the WAL archive, or run at each promotion."""
 NO_TRIGGER_FILE_VERSION = 16
 """The first PostgreSQL version without promote_trigger_file."""
+_SPEC_MARKER = "# Required by the spec of the resource:\n"
+CONDITIONAL_SETTINGS = ("wal_level", "max_wal_senders", "listen_addresses")
+"""The settings that hasys overrides only if the user's value does not allow replication or failover."""
 _INCLUDE_CONF_D = re.compile(r"\s*include_dir\b\s*=?\s*'conf\.d'")
 _PASSWORDLESS_RULE = re.compile(r"^[ \t]*host[^#\n]*[ \t](trust|ident)\b", re.M)
 """A network rule of pg_hba.conf that asks for no secret. It must not admit the superuser that hasys adds."""
@@ -86,6 +94,17 @@ class ManagedConfig:
     """The file with the settings for the current role. Its directory is created on demand."""
     clients: Callable[[], Sequence[str]] = tuple
     """A function that returns the networks whose clients may log in with a password."""
+    required: Callable[[], Sequence[RequiredSetting]] = tuple
+    """A function that returns the settings that the resource's optional features require."""
+    node: str = ""
+
+    @property
+    def node_file(self) -> Path:
+        """The user's file of settings that apply to this node only.
+
+        Its name contains that of the node, because a clone may bring the file of another node along.
+        """
+        return self.cluster.config.with_name(f"node-{self.node}.conf")
 
     @property
     def persistent_file(self) -> Path:
@@ -193,7 +212,7 @@ class ManagedConfig:
         Raise ``OSError`` or ``PermanentError`` on failure.
         """
         cluster = self.cluster
-        previous = {line.partition("=")[0].strip() for line in read_file(self.persistent_file).splitlines()}
+        previous = {line.partition("=")[0].strip() for line in self._read_base_settings().splitlines()}
         settings = {
             "synchronous_standby_names": BLOCK_COMMITS,
             "primary_conninfo": "",
@@ -211,39 +230,64 @@ class ManagedConfig:
             settings["promote_trigger_file"] = ""  # Only hasys may promote a standby.
         if cluster.version >= SYNCFS_VERSION and _kernel_version() >= SYNCFS_KERNEL:
             settings["recovery_init_sync_method"] = "syncfs"
-        addresses = {address.strip() for address in cluster.listen_addresses.split(",")}
-        requirements = {
-            "wal_level": ("replica", cluster.wal_level == "minimal"),
-            "max_wal_senders": (str(DEFAULT_WAL_SENDERS), cluster.max_wal_senders < DEFAULT_WAL_SENDERS // 2),
-            # A virtual IP is added after the server starts, so clients can reach it only if it listens on all
-            # addresses.
-            "listen_addresses": (
-                "*",
-                addresses <= _LOOPBACK_ADDRESSES or (bool(self.clients()) and not addresses & _WILDCARD_ADDRESSES),
-            ),
+        current = (cluster.wal_level, str(cluster.max_wal_senders), cluster.listen_addresses)
+        unmet = {
+            name
+            for name, value in zip(CONDITIONAL_SETTINGS, current, strict=True)
+            if not self._is_sufficient(name, value)
         }
-        managed = {*settings, "restore_command"}
-        self._remove_from_auto_conf(managed | {name for name, (_, unmet) in requirements.items() if unmet})
-        settings |= {name: value for name, (value, unmet) in requirements.items() if unmet or name in previous}
-        text = "# Written by hasys at each start; your own settings belong into postgresql.conf.\n" + _render_settings(
-            settings
-        )
+        self._remove_from_auto_conf({*settings, "restore_command", *unmet, *self._required_values()})
+        replacements = zip(CONDITIONAL_SETTINGS, ("replica", str(DEFAULT_WAL_SENDERS), "*"), strict=True)
+        settings |= {name: value for name, value in replacements if name in unmet | previous}
         self.persistent_file.parent.mkdir(exist_ok=True)
-        self._write(self.persistent_file, text + f"include_if_exists = {_quote(self.runtime_file)}\n")
+        self._write(self.persistent_file, self._render_persistent(_render_settings(settings)))
         self.ensure_included_last()
         self._write_defaults()
         self.write_main_file()
 
-    def refresh(self, has_certificate: bool) -> bool:
+    def _is_sufficient(self, name: str, value: str) -> bool:
+        """Return whether a value of one of :data:`CONDITIONAL_SETTINGS` allows replication and failover."""
+        if name == "wal_level":
+            return value.lower() != "minimal"
+        if name == "max_wal_senders":
+            return value.isdigit() and int(value) >= DEFAULT_WAL_SENDERS // 2
+        # A virtual IP is added after the server starts, so clients can reach it only if it listens on all addresses.
+        addresses = {address.strip() for address in value.split(",")}
+        return bool(addresses & _WILDCARD_ADDRESSES) if self.clients() else not addresses <= _LOOPBACK_ADDRESSES
+
+    def _required_values(self) -> dict[str, str]:
+        return {setting.name: setting.value for setting in self.required()}
+
+    def _read_base_settings(self) -> str:
+        """Return the lines of the persistent file that set what every replica needs."""
+        text = read_file(self.persistent_file).partition(_SPEC_MARKER)[0]
+        return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(("#", "include")))
+
+    def _render_persistent(self, base_settings: str) -> str:
+        required = _render_settings(self._required_values())
+        return (
+            "# Written by hasys at each start; your own settings belong into postgresql.conf.\n"
+            + (f"include_if_exists = {_quote(self.node_file)}\n" if self.node_file.exists() else "")
+            + base_settings
+            + (required and _SPEC_MARKER + required)
+            + f"include_if_exists = {_quote(self.runtime_file)}\n"
+        )
+
+    def refresh(self, has_certificate: bool, user_values: Mapping[str, str] = MappingProxyType({})) -> bool:
         """Update the files of a running server, and return whether it must reload them.
 
         Raise ``OSError`` on failure.
 
         ``has_certificate`` is true if the user's own files turn TLS on, which makes the certificate of hasys obsolete.
+        ``user_values`` are the values of :data:`CONDITIONAL_SETTINGS` in those files.
         """
         changed = self._write_defaults()
         obsolete = {*_NO_LONGER_FORCED, *(_TLS_SETTINGS if has_certificate else ())}
-        if (after := _without_settings(before := read_file(self.persistent_file), obsolete)) != before:
+        obsolete.update(name for name, value in user_values.items() if self._is_sufficient(name, value))
+        before = read_file(self.persistent_file)
+        if before and before != (
+            after := self._render_persistent(_without_settings(self._read_base_settings(), obsolete))
+        ):
             self._write(self.persistent_file, after)
             changed = True
         return changed

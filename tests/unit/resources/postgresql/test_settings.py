@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.required_settings import RequiredSetting
 from hasys.resources.postgresql.settings import ManagedConfig
 
 DEBIAN_CONFIG = "port = 5432\ninclude_dir = 'conf.d'\t# as Debian has it\n#include = ''\n"
@@ -241,3 +242,28 @@ def test_hasys_certificate_yields_to_one_that_user_configures_later(settings):
     settings.cluster.ssl = True
     settings.write_persistent()
     assert not [line for line in settings.persistent_file.read_text().splitlines() if line.startswith("ssl")]
+
+
+def test_settings_that_the_spec_requires_come_and_go_on_a_running_server(settings):
+    required = [RequiredSetting("wal_level", "logical", "")]
+    settings = ManagedConfig(settings.cluster, settings.runtime_file, required=lambda: required)
+    (settings.cluster.data / "postgresql.auto.conf").write_text("wal_level = 'replica'\nwork_mem = '5MB'\n")
+    settings.write_persistent()
+    *_, setting, last = settings.persistent_file.read_text().splitlines()
+    assert (setting, last) == ("wal_level = 'logical'", f"include_if_exists = '{settings.runtime_file}'")
+    assert (settings.cluster.data / "postgresql.auto.conf").read_text() == "work_mem = '5MB'\n"
+    required[:] = [RequiredSetting("archive_mode", "on", "")]
+    assert settings.refresh(has_certificate=True)
+    text = settings.persistent_file.read_text()
+    assert "archive_mode = 'on'" in text
+    assert "wal_level" not in text
+    settings.write_persistent()
+    assert settings.persistent_file.read_text() == text
+
+
+@pytest.mark.parametrize(("own", "is_overridden"), [("logical", False), ("minimal", True)])
+def test_override_of_wal_level_ends_when_the_user_sets_a_sufficient_value(settings, own, is_overridden):
+    settings.cluster.wal_level = "minimal"
+    settings.write_persistent()
+    settings.refresh(True, {"wal_level": own})
+    assert ("wal_level = 'replica'" in settings.persistent_file.read_text()) is is_overridden
