@@ -20,6 +20,7 @@ from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
 from hasys.model.coded_messages import concat, msg
+from hasys.model.database_request import DatabaseRequest
 from hasys.model.errors import HasysError
 from hasys.model.replica_rebuild import RebuildRequest
 from hasys.reconciler.drills import DrillInconclusive
@@ -65,11 +66,13 @@ class CommandExecutor:
         drill: Callable[[Sequence[str], float], Awaitable[pb.DrillReport]],
         config_file: Path | None = None,
         rebuild: Callable[[RebuildRequest], Awaitable[None]] | None = None,
+        handle_database_request: Callable[[DatabaseRequest], Awaitable[str]] | None = None,
     ) -> None:
         """Create the executor.
 
         ``verify`` compares all replicas of a group's directories and returns whether they are identical, with a report.
         ``drill`` drills groups with a timeout in seconds. ``rebuild`` rebuilds replicas on this node.
+        ``handle_database_request`` acts on a PostgreSQL replica of this node, and returns the output.
         """
         self._node = node
         self._cgroup = cgroup
@@ -80,6 +83,7 @@ class CommandExecutor:
         self._verify = verify
         self._drill = drill
         self._rebuild = rebuild
+        self._handle_database_request = handle_database_request
         self._environment = {CONFIG_VARIABLE: str(config_file)} if config_file else {}
         self._started: set[str] = set()
         self._limiter = anyio.CapacityLimiter(MAX_CONCURRENT)
@@ -155,6 +159,8 @@ class CommandExecutor:
             return await self._run_drill(spec)
         if spec.type == pb.OperationSpec.Run and self._rebuild and (request := RebuildRequest.parse(spec.command)):
             return await _run_rebuild(partial(self._rebuild, request), spec)
+        if self._handle_database_request and (database_request := DatabaseRequest.parse(spec.command)):
+            return await _run_database_request(partial(self._handle_database_request, database_request), spec)
         if spec.type == pb.OperationSpec.Run:
             return await self._run_command(name, spec)
         log.warning("%s is restarting the %s", spec.actor, spec.role)
@@ -244,6 +250,28 @@ async def _run_rebuild(rebuild: Callable[[], Awaitable[None]], spec: pb.Operatio
         return _build_result(msg("replica_rebuild.finished", "rebuilt"), exited=True)
     return _build_result(
         msg("replica_rebuild.continues", "the rebuild has not finished yet; 'hasys status' shows its progress")
+    )
+
+
+async def _run_database_request(handle: Callable[[], Awaitable[str]], spec: pb.OperationSpec) -> pb.RunResult:
+    """Act on a PostgreSQL replica inside the agent, which alone controls its server."""
+    log.warning("%s runs %s", spec.actor, list(spec.command))
+    timeout = spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS
+    with anyio.move_on_after(timeout):
+        try:
+            return _build_result(msg("database_request.done", "done"), exited=True, output=await handle())
+        except HasysError as e:
+            return _build_result(str(e), exited=True, exit_code=1)
+        except Exception as e:  # Do not affect the groups on this node.
+            log.exception("unexpected error in %s", list(spec.command))
+            error = msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e)
+            return _build_result(error, exited=True, exit_code=1)
+    return _build_result(
+        msg(
+            "database_request.timed_out",
+            "no result after {seconds:g} s; check the state with 'hasys postgresql status'",
+            seconds=timeout,
+        )
     )
 
 

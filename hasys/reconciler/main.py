@@ -56,6 +56,7 @@ from hasys.reconciler.persistent_object_cache import DiskCache
 from hasys.reconciler.post_failover_reboot import RebootHandler
 from hasys.reconciler.quarantine_events import QuarantineReporter
 from hasys.reconciler.replicas import postgresql as postgres_replicas
+from hasys.reconciler.replicas.database_requests import handle_database_request
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.interfaces import CompositeReplicaManager
@@ -209,6 +210,7 @@ class Agent:
             *command_handlers,
             config.path,
             rebuild=lambda request: rebuild_replicas(request, config.name, self._databases, self._directories),
+            handle_database_request=lambda request: handle_database_request(request, config.name, self._databases),
         )
         on_reboot_failure = partial(self._report_node_failure, "NodeNotRebooted")
         self.reboot_handler = RebootHandler(

@@ -97,6 +97,11 @@ class PostgresReplica:
         )
 
     @property
+    def context(self) -> ReplicaContext:
+        """The components of the replica, for requests that act on it while a role runs."""
+        return self._context
+
+    @property
     def status(self) -> ReplicaStatus:
         return self._context.status
 
