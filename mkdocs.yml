@@ -75,6 +75,7 @@ nav:
       - Protect services and data:
           - guides/protect-a-service.md
           - guides/postgresql.md
+          - guides/postgresql-backup.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md

@@ -514,6 +514,56 @@ _REASONS = (
         "list` on that node shows the entry. For a replicated volume, run `hasys volume resolve`.",
     ),
     EventReason(
+        "BackupCompleted", N, "{resource} on {node} completed a backup: {cause}",
+        meaning="pgBackRest stored a scheduled or requested backup of a PostgreSQL database.",
+    ),
+    EventReason(
+        "BackupFailed", W, "{resource} on {node} could not take a backup: {cause}",
+        meaning="A backup of a PostgreSQL database failed. hasys retries a scheduled backup after a minute, and then "
+        "at growing intervals of up to an hour.",
+        advice="Correct the cause, and run `hasys postgresql backup run GROUP`.",
+    ),
+    EventReason(
+        "BackupOverdue", W, "the backup of {resource} on {node} is overdue; the latest one is {cause}",
+        meaning="A scheduled backup of a PostgreSQL database is more than an hour late, and more than twice the "
+        "duration of the longest earlier backup.",
+        advice="`hasys postgresql status GROUP` shows whether a backup is running or has failed.",
+    ),
+    EventReason(
+        "BackupFoundCorruption", C, "{resource} on {node} has pages with a wrong checksum in backup {cause}",
+        meaning="pgBackRest found corrupt pages in the data files. The backup contains these pages.",
+        advice="List the files with `pgbackrest info --set`, and check the disk of the node from which the backup was "
+        "read. If that node is a standby, rebuild its replica.",
+    ),
+    EventReason(
+        "BackupRepositoryUnusable", W, "{resource} on {node} cannot use its backup repository: {cause}",
+        meaning="The node cannot read the pgBackRest repository, or does not find the stanza of the database there. "
+        "It cannot archive WAL while it is the primary.",
+        advice="Mount the repository on that node, or correct its pgBackRest configuration.",
+    ),
+    EventReason(
+        "BackupsTurnedOff", W, "{resource} on {node} no longer archives to the pgBackRest stanza {cause}",
+        meaning="`spec.backup` was removed, by `hasys postgresql backup disable` or by a manifest that lacks it.",
+        advice="If that was not intended, run `hasys postgresql backup setup GROUP` again, and add `backup` to your "
+        "manifest.",
+    ),
+    EventReason(
+        "WalArchiveFailing", C, "{resource} on {node} cannot archive its WAL: {cause}",
+        meaning="Archiving with pgBackRest has failed or hung for at least 30 s. Recent commits cannot be restored, "
+        "and WAL accumulates until the disk is full.",
+        advice="Make the repository available again, and check its free space. The PostgreSQL log has the error.",
+    ),
+    EventReason(
+        "WalArchiveResumed", N, "{resource} on {node} archives its WAL again: {cause}",
+        meaning="Archiving works again after `WalArchiveFailing`.",
+    ),
+    EventReason(
+        "WalArchiveGap", W, "{resource} on {node} found a gap in its WAL archive: {cause}",
+        meaning="Neither the archive nor the primary has some of the WAL that was written after the latest backup. A "
+        "restore cannot reach a time between the gap and the next backup.",
+        advice="hasys takes a new backup at once if the schedule is on. Otherwise take one yourself.",
+    ),
+    EventReason(
         "CommitsDropped", W, "{resource} on {node} dropped its last commits: {cause}",
         meaning="The replica had commits that were still waiting for the synchronous standby. It now follows the new "
         "primary without them.",

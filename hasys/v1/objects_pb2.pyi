@@ -2525,6 +2525,7 @@ class PostgreSQLReplica(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     ARCHIVER_FIELD_NUMBER: _builtins.int
     STANDBYS_FIELD_NUMBER: _builtins.int
+    BACKUP_FIELD_NUMBER: _builtins.int
     timeline: _builtins.int
     position: _builtins.int
     """The byte position up to which the WAL is on disk."""
@@ -2536,6 +2537,10 @@ class PostgreSQLReplica(_message.Message):
     def standbys(self) -> _containers.MessageMap[_builtins.str, Global___PostgreSQLLag]:
         """For the primary: the lag of each standby that has connected to it."""
 
+    @_builtins.property
+    def backup(self) -> Global___PostgreSQLBackupStatus:
+        """Set if the database has `spec.backup`."""
+
     def __init__(
         self,
         *,
@@ -2544,14 +2549,164 @@ class PostgreSQLReplica(_message.Message):
         version: _builtins.str = ...,
         archiver: Global___PostgreSQLArchiver | None = ...,
         standbys: _abc.Mapping[_builtins.str, Global___PostgreSQLLag] | None = ...,
+        backup: Global___PostgreSQLBackupStatus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "position", b"position", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "position", b"position", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PostgreSQLReplica: _TypeAlias = PostgreSQLReplica  # noqa: Y015
+
+@_typing.final
+class PostgreSQLBackupStatus(_message.Message):
+    """Holds a replica's part in the archiving and the backups of a PostgreSQL. Only the primary reports the backups."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOCATION_FIELD_NUMBER: _builtins.int
+    SYSTEM_FIELD_NUMBER: _builtins.int
+    ARCHIVED_POSITION_FIELD_NUMBER: _builtins.int
+    BACKUPS_FIELD_NUMBER: _builtins.int
+    BACKUP_COUNT_FIELD_NUMBER: _builtins.int
+    RUNNING_FIELD_NUMBER: _builtins.int
+    NEXT_DUE_FIELD_NUMBER: _builtins.int
+    OVERDUE_FIELD_NUMBER: _builtins.int
+    WARNING_FIELD_NUMBER: _builtins.int
+    SOURCE_FIELD_NUMBER: _builtins.int
+    HAS_READ_REPOSITORY_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    location: _builtins.str
+    """A key for the stanza and the repository to which this report refers."""
+    system: _builtins.str
+    """The system identifier under which the database has last used the stanza."""
+    archived_position: _builtins.int
+    """The byte position before which the replicas need not retain WAL for the archive."""
+    backup_count: _builtins.int
+    """The number of backups in the repository."""
+    running: _builtins.str
+    """The type of the backup that is being taken: full | diff"""
+    overdue: _builtins.bool
+    warning: _builtins.str
+    has_read_repository: _builtins.bool
+    """`backups` is valid. It is false for a moment after a promotion."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def backups(self) -> _containers.RepeatedCompositeFieldContainer[Global___PostgreSQLBackupInfo]:
+        """The oldest backup and the 29 newest ones, oldest first."""
+
+    @_builtins.property
+    def next_due(self) -> _timestamp_pb2.Timestamp: ...
+    @_builtins.property
+    def source(self) -> Global___PostgreSQLBackupSource:
+        """Set for a standby from which a backup can read the files."""
+
+    def __init__(
+        self,
+        *,
+        location: _builtins.str = ...,
+        system: _builtins.str = ...,
+        archived_position: _builtins.int = ...,
+        backups: _abc.Iterable[Global___PostgreSQLBackupInfo] | None = ...,
+        backup_count: _builtins.int = ...,
+        running: _builtins.str = ...,
+        next_due: _timestamp_pb2.Timestamp | None = ...,
+        overdue: _builtins.bool = ...,
+        warning: _builtins.str = ...,
+        source: Global___PostgreSQLBackupSource | None = ...,
+        has_read_repository: _builtins.bool = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["next_due", b"next_due", "source", b"source"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archived_position", b"archived_position", "backup_count", b"backup_count", "backups", b"backups", "codes", b"codes", "has_read_repository", b"has_read_repository", "location", b"location", "next_due", b"next_due", "overdue", b"overdue", "running", b"running", "source", b"source", "system", b"system", "warning", b"warning"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLBackupStatus: _TypeAlias = PostgreSQLBackupStatus  # noqa: Y015
+
+@_typing.final
+class PostgreSQLBackupInfo(_message.Message):
+    """Describes one backup in a pgBackRest repository."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LABEL_FIELD_NUMBER: _builtins.int
+    TYPE_FIELD_NUMBER: _builtins.int
+    STARTED_FIELD_NUMBER: _builtins.int
+    FINISHED_FIELD_NUMBER: _builtins.int
+    TIMELINE_FIELD_NUMBER: _builtins.int
+    DATABASE_BYTES_FIELD_NUMBER: _builtins.int
+    STORED_BYTES_FIELD_NUMBER: _builtins.int
+    IN_HISTORY_FIELD_NUMBER: _builtins.int
+    HAS_PAGE_ERRORS_FIELD_NUMBER: _builtins.int
+    label: _builtins.str
+    type: _builtins.str
+    """full | diff | incr"""
+    timeline: _builtins.int
+    database_bytes: _builtins.int
+    stored_bytes: _builtins.int
+    """The space in the repository, without the backups that this one depends on."""
+    in_history: _builtins.bool
+    """A recovery from this backup can reach the present state of the database."""
+    has_page_errors: _builtins.bool
+    """pgBackRest found pages with a wrong checksum."""
+    @_builtins.property
+    def started(self) -> _timestamp_pb2.Timestamp: ...
+    @_builtins.property
+    def finished(self) -> _timestamp_pb2.Timestamp: ...
+    def __init__(
+        self,
+        *,
+        label: _builtins.str = ...,
+        type: _builtins.str = ...,
+        started: _timestamp_pb2.Timestamp | None = ...,
+        finished: _timestamp_pb2.Timestamp | None = ...,
+        timeline: _builtins.int = ...,
+        database_bytes: _builtins.int = ...,
+        stored_bytes: _builtins.int = ...,
+        in_history: _builtins.bool = ...,
+        has_page_errors: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["finished", b"finished", "started", b"started"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["database_bytes", b"database_bytes", "finished", b"finished", "has_page_errors", b"has_page_errors", "in_history", b"in_history", "label", b"label", "started", b"started", "stored_bytes", b"stored_bytes", "timeline", b"timeline", "type", b"type"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLBackupInfo: _TypeAlias = PostgreSQLBackupInfo  # noqa: Y015
+
+@_typing.final
+class PostgreSQLBackupSource(_message.Message):
+    """Describes the pgBackRest server of a standby."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    PORT_FIELD_NUMBER: _builtins.int
+    DATA_DIRECTORY_FIELD_NUMBER: _builtins.int
+    SOCKET_DIRECTORY_FIELD_NUMBER: _builtins.int
+    address: _builtins.str
+    port: _builtins.int
+    data_directory: _builtins.str
+    socket_directory: _builtins.str
+    def __init__(
+        self,
+        *,
+        address: _builtins.str = ...,
+        port: _builtins.int = ...,
+        data_directory: _builtins.str = ...,
+        socket_directory: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "data_directory", b"data_directory", "port", b"port", "socket_directory", b"socket_directory"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLBackupSource: _TypeAlias = PostgreSQLBackupSource  # noqa: Y015
 
 @_typing.final
 class PostgreSQLArchiver(_message.Message):

@@ -196,6 +196,8 @@ def _keep_member_settings(obj: pb.Object, stored: pb.Object | None, kept_names: 
         return
     if obj.HasField("postgresql"):
         obj.postgresql.spec.first_copy = stored.postgresql.spec.first_copy
+    if stored.postgresql.spec.HasField("backup") and not obj.postgresql.spec.HasField("backup"):
+        obj.postgresql.spec.backup.CopyFrom(stored.postgresql.spec.backup)
     metadata(obj).labels.update({**metadata(stored).labels, **metadata(obj).labels})
     resource, stored_resource = unwrap_resource(obj), unwrap_resource(stored)
     if resource is not None and stored_resource is not None:

@@ -199,6 +199,23 @@ def database_json(database: api.DatabaseView) -> dict[str, Any]:
     }
 
 
+def backup_status_json(status: pb.PostgreSQLBackupStatus) -> dict[str, Any]:
+    """Return the JSON representation of the backups of a PostgreSQL database."""
+    return {
+        **pick_fields(status, "has_read_repository", "backup_count", "running", "overdue", "warning"),
+        "nextDue": format_time(status.next_due) if status.HasField("next_due") else None,
+        "backups": [
+            {
+                **pick_fields(backup, "label", "type", "timeline", "database_bytes", "stored_bytes"),
+                **pick_fields(backup, "in_history", "has_page_errors"),
+                "started": format_time(backup.started),
+                "finished": format_time(backup.finished),
+            }
+            for backup in status.backups
+        ],
+    }
+
+
 def replica_json(replica: api.CopyView) -> dict[str, Any]:
     """Return the JSON representation of a replica. Sizes are in bytes, and the rate is in bytes per second."""
     return {

@@ -9,6 +9,7 @@ from rich.text import Text
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
+from hasys.cli.output.database_backups import describe_backups
 from hasys.cli.output.printing import make_table, make_time_formatter
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import join_texts, msg
@@ -69,5 +70,6 @@ def _describe_archive(database: api.DatabaseView) -> Iterator[str]:
 
 _SUMMARIES: Sequence[Callable[[api.DatabaseView], Iterator[str]]] = (
     _describe_archive,
+    describe_backups,
 )  # fmt: skip
 """The functions that yield the lines below the table."""

@@ -7,12 +7,14 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from hasys.model.coded_messages import msg
 from hasys.model.database_request import DatabaseRequest
 from hasys.model.errors import Refused
+from hasys.reconciler.replicas import backup_requests
 from hasys.reconciler.replicas.postgresql import ManagedReplica, PostgresReplicaManager
 
 Handler = Callable[[ManagedReplica, Sequence[str]], Awaitable[str]]
 """Carries out an action with its arguments, and returns at most 4 KiB of output. It raises ``HasysError``."""
 
 HANDLERS: Mapping[str, Handler] = {
+    **backup_requests.HANDLERS,
 }  # fmt: skip
 """The handler of each action."""
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hmac
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
@@ -285,7 +285,15 @@ class ManagedReplica(ReplicaRecordClient):
                 self.spec.cluster, paths, self._on_change, self._on_event, lambda: self.spec
             )
             self._replica.details.on_change = lambda: self._report_status(self.status)
+            self._replica.context.backups.attach(context.node, self._get_reports, self._get_own_address)
         return self._replica
+
+    def _get_reports(self) -> Mapping[str, pb.CopyStatus]:
+        resource = self._context.cache.resources(self.ref.group).get(self.ref.name)
+        return resource.status.copies if isinstance(resource, pb.PostgreSQL) else {}
+
+    def _get_own_address(self) -> str:
+        return self._context.cache.nodes[self._context.node].spec.addresses[0]
 
     @property
     def status(self) -> ReplicaStatus:

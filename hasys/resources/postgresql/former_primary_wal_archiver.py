@@ -15,6 +15,7 @@ import anyio
 from hasys.model.coded_messages import msg
 from hasys.resources.postgresql import control_data, divergence
 from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.backup.archive_repair import segment_start
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.local_instance_discovery import (
     PostgresCluster,
@@ -48,6 +49,11 @@ async def archive_pending_wal(context: ReplicaContext, upstream: UpstreamState) 
     """
     threads = context.cluster.threads
     names = await threads.run(pending_files, context.cluster, upstream)
+    if context.get_spec().HasField("backup"):
+        # The new primary archives the files that it has. Two servers must not push the same file at the same time.
+        inherited = [name for name in names if _is_on_upstream(name, upstream)]
+        await threads.run(_mark_done, context.cluster, inherited)
+        names = [name for name in names if name not in inherited]
     command = await threads.run(_archive_command, context.cluster) if names else None
     if command is None:
         return
@@ -111,6 +117,13 @@ def pending_files(cluster: PostgresCluster, upstream: UpstreamState) -> list[str
                 ):  # Otherwise it is partial or recycled.
                     ready.add(segment.name)
     return [name for name in names if name in ready]
+
+
+def _is_on_upstream(name: str, upstream: UpstreamState) -> bool:
+    """Return whether the upstream still has this file of its history."""
+    if name.endswith(".backup"):
+        return False
+    return name.endswith(".history") or segment_start(name, upstream.segment_size) >= upstream.oldest_lsn
 
 
 def expand_placeholders(command: str, name: str) -> str:

@@ -16,6 +16,8 @@ from hasys.model.errors import HasysError
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import control_data, data_directories, rewind_and_clone, unlogged_table_preservation
+from hasys.resources.postgresql.backup.primary import manage_backups
+from hasys.resources.postgresql.backup.standby import support_backups
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
@@ -128,6 +130,7 @@ class PostgresReplica:
         ``PermanentError``.
         """
         side_tasks = [
+            partial(support_backups, self._context, store),
             partial(report_replication_metrics, self._context),
         ]
         try:
@@ -170,6 +173,7 @@ class PostgresReplica:
         """
         context = self._context
         side_tasks = [
+            partial(manage_backups, context, peers),
             partial(report_replication_metrics, context, peers),
         ]
 

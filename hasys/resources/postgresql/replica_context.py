@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -35,6 +36,10 @@ class ReplicaContext:
     """Return the latest spec that this node knows."""
     status: ReplicaStatus = field(default_factory=ReplicaStatus)
     details: ReplicaDetails = field(default_factory=ReplicaDetails)
+
+    @cached_property
+    def backups(self) -> BackupState:
+        return BackupState(self.details)
 
     @cached_property
     def restarter(self) -> PlannedRestarter:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
+from hasys.resources.postgresql.backup.archive_settings import archive_settings
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.v1 import objects_pb2 as pb
 
@@ -20,6 +21,7 @@ class RequiredSetting:
 
 
 SOURCES: Sequence[Callable[[pb.PostgreSQLSpec, PostgresCluster], Iterable[RequiredSetting]]] = (
+    lambda spec, cluster: (RequiredSetting(*setting) for setting in archive_settings(spec, cluster)),
 )  # fmt: skip
 """The functions that yield the settings of each feature. They run often, so they must not block."""
 

@@ -328,7 +328,9 @@ class ManagedConfig:
         if _PASSWORDLESS_RULE.search(without_managed_blocks(read_file(self.cluster.hba))):
             host_rules += [f"host {database} {ROLE} all reject" for database in ("all", "replication")]
         clients = [f"hostssl all all {network} scram-sha-256" for network in self.clients()]
-        agents = dict.fromkeys((pwd.getpwuid(os.geteuid()).pw_name, "root"))
+        agents = dict.fromkeys(
+            (pwd.getpwuid(os.geteuid()).pw_name, "root", self.cluster.user)
+        )  # The last runs pgBackRest.
         ident_maps = [f"{ROLE} {name} {ROLE}" for name in agents]
         ident_maps += [f"{ROLE} {name} {owner}" for name in (*agents, owner) if owner]
         changed = False

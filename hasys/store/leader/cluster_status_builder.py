@@ -428,6 +428,9 @@ def _add_database_replicas(result: api.ResourceView, replicas: Mapping[str, pb.C
             and not condition_of(node_view, view).is_lost
         ):
             _append_message(result, concat(node, ": ", get_prose(replica, "message")))
+    for reachable in result.database.replicas:
+        if reachable.details.backup.warning:
+            _append_message(result, concat(reachable.node, ": ", get_prose(reachable.details.backup, "warning")))
 
 
 def _add_directory_replicas(

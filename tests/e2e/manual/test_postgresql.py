@@ -75,7 +75,6 @@ def test_postgresql(servers: Servers, page: Reader, method: str) -> None:
     page.run_through("--to n1")
 
     servers.wait_redundant("db")
-    _back_up_from_another_machine(servers, page)
     _restore_to_point_in_time(servers, page)
     if method == "module":
         page.skip("hasys apply", "the page says to install the module again")
@@ -96,31 +95,6 @@ def test_postgresql(servers: Servers, page: Reader, method: str) -> None:
     page.run_rest()
     count = n2.run(f"{LOCAL_PSQL} shop -q -c \"insert into orders values ('cable')\" -c 'select count(*) from orders'")
     assert count.output.strip() == "4"
-
-
-def _back_up_from_another_machine(servers: Servers, page: Reader) -> None:
-    """Take a dump and a base backup through the virtual IP, and another base backup after a switchover."""
-    servers.boot("backup", software=["postgresql"], addresses={"backup": "192.0.2.50"})
-    backup = servers["backup"]
-    servers["n1"].run(f"{LOCAL_PSQL} -c \"alter role postgres password 'secret'\"")
-    page.run_through("pg_dump", answers="secret")
-    rows = backup.run("pg_restore --data-only -f - /root/shop.dump").output.splitlines()
-    assert {"keyboard", "mouse"} <= set(rows)
-
-    page.run_through("createuser", answers="secret\nsecret")
-    base_backup = next(step.text for step in page.remaining if "pg_basebackup" in step.label)
-    expect_phrases(page, run_inline(servers, "backup", base_backup, status=1), "no pg_hba.conf entry")
-    verify = "/usr/lib/postgresql/15/bin/pg_verifybackup /backup/db"
-    page.run_through("pg_basebackup", answers="secret")
-    backup.run(f"{verify} && rm -r /backup/db")
-
-    run_inline(servers, "n1", "hasys switchover db --to n2")
-    run_inline(servers, "backup", base_backup, answers="secret")
-    backup.run(verify)
-    backup.power_off()
-    servers.wait_redundant("db")
-    run_inline(servers, "n1", "hasys switchover db --to n1")
-    servers.wait_redundant("db")
 
 
 def _restore_to_point_in_time(servers: Servers, page: Reader) -> None:

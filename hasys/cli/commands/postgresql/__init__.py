@@ -7,6 +7,7 @@ import importlib
 import click
 
 SUBCOMMANDS = (
+    "backup",
     "status",
 )  # fmt: skip
 """The modules of this package that define a command of the same name."""

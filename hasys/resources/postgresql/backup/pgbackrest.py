@@ -12,7 +12,7 @@ import shlex
 import shutil
 import signal
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -22,6 +22,7 @@ from anyio import to_thread
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, setpriv_prefix
+from hasys.resources.postgresql.sql_session import SESSION_SETTINGS
 from hasys.v1 import objects_pb2 as pb
 
 PROGRAM = "pgbackrest"
@@ -34,6 +35,8 @@ _COMMANDS_WITH_DATA_DIRECTORY = frozenset(
 """The commands that take ``--pg1-path``. pgBackRest rejects an option that a command does not use."""
 _ERROR = re.compile(r"ERROR: \[\d+\]: (.*)", re.DOTALL)
 _MAX_ERROR_CHARS = 400
+_IDLE_TIMEOUT_VERSION = 14
+"""The first PostgreSQL version that has ``idle_session_timeout``."""
 
 
 class PgBackRestFailed(HasysError):
@@ -82,10 +85,10 @@ class PgBackRest:
     async def run(self, command: str, *arguments: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> str:
         """Run a command and return its standard output. Raise :class:`PgBackRestFailed` on failure."""
         options = ("--log-level-console=off", "--log-level-stderr=error")
-        return await run_as_user(self.cluster.user, self.argv(command, *options, *arguments), timeout)
+        return await run_as_server_user(self.cluster, self.argv(command, *options, *arguments), timeout)
 
 
-async def run_as_user(user: str, argv: Sequence[str], timeout: float) -> str:
+async def run_as_server_user(cluster: PostgresCluster, argv: Sequence[str], timeout: float) -> str:
     """Run a pgBackRest command line and return its standard output. Raise :class:`PgBackRestFailed` on failure.
 
     The processes end with the agent. Cancellation kills them without waiting for them, because they may hang on a
@@ -95,7 +98,7 @@ async def run_as_user(user: str, argv: Sequence[str], timeout: float) -> str:
         raise PgBackRestFailed(
             msg("postgresql_backup.not_installed", "pgBackRest is not installed; install the package pgbackrest")
         )
-    setpriv = setpriv_prefix(user)[:-1] or ["setpriv"]
+    setpriv = setpriv_prefix(cluster.user)[:-1] or ["setpriv"]
     process = subprocess.Popen(  # noqa: ASYNC220  # anyio would wait for a killed process.
         [*setpriv, "--pdeathsig=TERM", "--", *argv],
         stdin=subprocess.DEVNULL,
@@ -104,7 +107,7 @@ async def run_as_user(user: str, argv: Sequence[str], timeout: float) -> str:
         encoding="utf-8",
         errors="replace",
         cwd="/",
-        env={"LC_ALL": "C", "PATH": SEARCH_PATH},
+        env=_environment(cluster),
         start_new_session=True,
     )
     try:
@@ -131,6 +134,15 @@ def describe_failure(output: str) -> str:
     match = _ERROR.search(output)
     line = " ".join((match[1] if match else output).split())
     return msg("postgresql_backup.pgbackrest_failed", "pgBackRest: {output}", output=line[:_MAX_ERROR_CHARS])
+
+
+def _environment(cluster: PostgresCluster) -> Mapping[str, str]:
+    """Return an environment in which the timeouts that the user has set for applications cannot end a backup."""
+    settings = dict(SESSION_SETTINGS)
+    if cluster.version >= _IDLE_TIMEOUT_VERSION:
+        settings["idle_session_timeout"] = "0"
+    options = " ".join(f"-c {name}=" + value.replace(" ", "\\ ") for name, value in settings.items())
+    return {"LC_ALL": "C", "PATH": SEARCH_PATH, "PGOPTIONS": options}
 
 
 def _as_setting(argv: Sequence[str]) -> str:

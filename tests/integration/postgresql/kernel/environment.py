@@ -203,6 +203,7 @@ class Node:
             lambda: self.env.spec,
             quarantine=self.quarantine,
         )
+        self.replica.context.backups.attach(self.name, self.env.reports, lambda: self.host)
 
     def _on_change(self) -> None:
         if self.states[-1:] != [self.state]:
@@ -397,6 +398,10 @@ class Environment:
         self.spec = pb.PostgreSQLSpec()
         """The spec of the resource, which every node sees."""
         self.nodes: list[Node] = []
+
+    def reports(self) -> dict[str, pb.CopyStatus]:
+        """Return the status of each replica, as the store would have it."""
+        return {n.name: pb.CopyStatus(state=n.state, postgresql=n.replica.details.merged()) for n in self.nodes}
 
     async def wait_until(self, condition: Callable[[], bool], timeout: float = 60.0, description: str = "") -> None:
         """Wait until the condition holds. On timeout, raise ``TimeoutError`` with the status of every node."""

@@ -1,0 +1,159 @@
+"""The ``hasys postgresql backup`` commands."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from hasys.api.schema.json_output import backup_status_json
+from hasys.api.schema.protobuf_time_conversion import format_duration
+from hasys.cli.cluster_connection import DurationParam, run_with_client
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.name_completion import GROUP
+from hasys.cli.output.database_backups import render_backups
+from hasys.cli.output.printing import output_option, print_json, print_renderables
+from hasys.cli.output_translation import echo, translate
+from hasys.model.coded_messages import msg
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import postgresql_backup as workflow
+
+_DURATIONS = ("full_every", "differential_every", "archive_timeout")
+
+
+@click.group()
+def backup() -> None:
+    """Archive the WAL of a database and back it up with pgBackRest."""
+
+
+@backup.command()
+@click.argument("name", type=GROUP, metavar="GROUP")
+@click.option("--repository", metavar="DIRECTORY",
+              help="A directory that all nodes share. Default: the repository in the configuration file.")  # fmt: skip
+@click.option("--config", metavar="FILE",
+              help="The configuration file of pgBackRest. Default: its own, or none with --repository.")  # fmt: skip
+@click.option("--stanza", metavar="NAME", help="The name of the database in the repository. Default: the group's name.")
+@click.option("--full-every", type=DurationParam(), metavar="DURATION",
+              help="The interval between full backups, or 0s for no scheduled backups. Default: 168h.")  # fmt: skip
+@click.option("--differential-every", type=DurationParam(), metavar="DURATION",
+              help="The interval between differential backups, or 0s for none. Default: 24h.")  # fmt: skip
+@click.option("--start-at", metavar="HH:MM", help="The time of day of daily and weekly backups. Default: 02:00.")
+@click.option("--keep-full", type=click.IntRange(0, 9999), metavar="COUNT",
+              help="The number of full backups to keep, or 0 to leave that to the configuration file. "
+              "Default: 2 for a new --repository.")  # fmt: skip
+@click.option("--archive-timeout", type=DurationParam(), metavar="DURATION",
+              help="How long a commit may stay unarchived, or 0s for your own setting. Default: 60s.")  # fmt: skip
+@click.option("--port", type=click.IntRange(0, 65535), metavar="PORT",
+              help="The TCP port on which a standby serves its files. Default: the database's + 4000.")  # fmt: skip
+@click.option("--replace-archive-command", is_flag=True, help="Stop using your own archive_command or archive_library.")
+@click.option("--force", is_flag=True, help="Continue even if a standby cannot use the repository.")
+@context_option
+def setup(name: str, replace_archive_command: bool, force: bool, **settings: Any) -> None:
+    """Turn on WAL archiving and scheduled backups, or change their settings (administrators only).
+
+    The command first checks that every node can use the repository. Settings that you omit keep their values. It
+    restarts nothing: if archive_mode is off, run 'hasys postgresql restart' afterwards.
+    """
+
+    def change(spec: pb.PostgreSQLBackup) -> None:
+        for field, value in settings.items():
+            if value is not None and field in _DURATIONS:
+                getattr(spec, field).FromSeconds(round(value))
+            elif value is not None:
+                setattr(spec, field, (value.rstrip("/") or value) if field == "repository" else value)
+
+    def warn(text: str) -> None:
+        echo(msg("cli_member.warning", "warning: {message}", message=text), err=True)
+
+    result = run_with_client(
+        lambda cluster: workflow.set_up_backups(
+            cluster, name, change, warn, replace_archiving=replace_archive_command, force=force
+        )
+    )
+    for line in _describe_setup(name, result):
+        echo(line)
+
+
+def _describe_setup(name: str, result: workflow.SetupResult) -> Iterator[str]:
+    spec = result.spec
+    yield msg(
+        "cli_postgresql_backup.set_up", "{name} uses the pgBackRest stanza {stanza}", name=name, stanza=spec.stanza
+    )
+    if not spec.full_every.seconds:
+        yield msg("cli_postgresql_backup.no_schedule", "scheduled backups: off")
+    else:
+        yield msg(
+            "cli_postgresql_backup.schedule",
+            "full backup every {full}, differential backup every {differential}; daily and weekly ones start at {time}",
+            full=format_duration(spec.full_every),
+            differential=format_duration(spec.differential_every) if spec.differential_every.seconds else "-",
+            time=spec.start_at,
+        )
+    if spec.keep_full:
+        yield msg("cli_postgresql_backup.retention", "full backups to keep: {count}", count=spec.keep_full)
+    else:
+        yield msg(
+            "cli_postgresql_backup.no_retention", "old backups are deleted only if the pgBackRest configuration says so"
+        )
+    if result.is_foreign:
+        yield msg(
+            "cli_postgresql_backup.foreign",
+            "the stanza belongs to another database, so nothing is archived yet; restore that database with 'hasys "
+            "postgresql restore {name} --latest', or choose another --stanza",
+            name=name,
+        )
+    elif result.needs_restart:
+        yield msg(
+            "cli_postgresql_backup.restart",
+            "archiving and backups begin after a restart of PostgreSQL; run 'hasys postgresql restart {name}'",
+            name=name,
+        )
+
+
+@backup.command()
+@click.argument("name", type=GROUP, metavar="GROUP")
+@click.option("--type", "backup_type", type=click.Choice(("full", "diff")), default="diff", show_default=True,
+              help="A differential backup is a full one if there is none yet.")  # fmt: skip
+@click.option("--timeout", type=DurationParam(), default="1h", show_default=True, metavar="DURATION",
+              help="How long to wait, at most 1h. The backup continues after that.")  # fmt: skip
+@context_option
+def run(name: str, backup_type: str, timeout: float) -> None:
+    """Take a backup now (administrators only).
+
+    The files are read from a standby if there is one. If a backup is running, this one starts after it. The backup
+    continues if you interrupt the command.
+    """
+    label = run_with_client(lambda cluster: workflow.run_backup(cluster, name, backup_type, timeout))
+    echo(msg("cli_postgresql_backup.completed", "backup {label} is complete", label=label))
+
+
+@backup.command("list")
+@click.argument("name", type=GROUP, metavar="GROUP")
+@output_option("table", "json")
+@context_option
+def list_backups(name: str, output: str) -> None:
+    """List the backups of a database, and show when the next one is due."""
+    status = run_with_client(lambda cluster: workflow.fetch_backup_status(cluster, name))
+    if output == "json":
+        print_json(backup_status_json(status))
+    else:
+        print_renderables(render_backups(status))
+
+
+@backup.command()
+@click.argument("name", type=GROUP, metavar="GROUP")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@context_option
+def disable(name: str, yes: bool) -> None:
+    """Turn off WAL archiving and scheduled backups (administrators only).
+
+    Your own archive settings apply again. The repository and its backups are kept.
+    """
+    if not yes:
+        question = msg(
+            "cli_postgresql_backup.confirm_disable", "Stop archiving the WAL of {name} and backing it up?", name=name
+        )
+        click.confirm(translate(question, err=True), abort=True, err=True)
+    run_with_client(lambda cluster: workflow.turn_off_backups(cluster, name))
+    echo(msg("cli_postgresql_backup.disabled", "backups of {name} are off; the repository was not changed", name=name))

@@ -1,0 +1,13 @@
+"""The names of the requests that ``hasys postgresql backup`` sends to the agents."""
+
+PREPARE = "backup-prepare"
+"""Check the primary and create the stanza. The output is a JSON object.
+
+The argument is a JSON object with the stanza, the repository and the configuration file. :data:`REPLACE` may follow it.
+"""
+CHECK = "backup-check"
+"""Check that a standby finds the stanza. The argument is the same as for :data:`PREPARE`."""
+RUN = "backup-run"
+"""Take a backup of the type that the argument names. The output is its label."""
+REPLACE = "replace"
+"""The argument that allows hasys to replace the user's own archiving."""

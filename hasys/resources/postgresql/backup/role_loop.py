@@ -1,0 +1,61 @@
+"""The loop that the backup tasks of both roles share, which follows changes of ``spec.backup``."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import closing, suppress
+from functools import partial
+
+import anyio
+
+from hasys.resources.postgresql.backup import archive_slot
+from hasys.resources.postgresql.backup.state import backup_spec
+from hasys.resources.postgresql.interfaces import ReplicaState
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.side_tasks import run_with_side_tasks
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
+from hasys.v1 import objects_pb2 as pb
+
+POLL_SECONDS = 1.0
+"""The interval between checks of state that the agent has in memory."""
+CHECK_SECONDS = 5.0
+"""The interval between queries to the local server."""
+REFRESH_SECONDS = 600.0
+"""The interval between reads of the repository."""
+RETRY_SECONDS = 15.0
+"""The interval between reads of the repository while there is a problem."""
+
+Task = Callable[[], Awaitable[object]]
+
+
+async def run_backup_tasks(
+    context: ReplicaContext,
+    states: Collection[ReplicaState],
+    create_tasks: Callable[[pb.PostgreSQLBackup], Sequence[Task]],
+) -> None:
+    """Run the tasks for the current ``spec.backup`` until cancelled, once the replica has one of ``states``."""
+    try:
+        while True:
+            spec = backup_spec(context.get_spec())
+            context.backups.reset(spec)
+            while context.status.state not in states:  # noqa: ASYNC110  # The status has no event.
+                await anyio.sleep(POLL_SECONDS)
+            tasks = [partial(_release_wal, context)] if spec is None else create_tasks(spec)
+            await run_with_side_tasks(partial(_wait_for_change, context, spec), tasks)
+            if spec is not None and not context.get_spec().HasField("backup") and ReplicaState.PRIMARY in states:
+                context.record_event("BackupsTurnedOff", spec.stanza)
+    finally:
+        context.backups.reset(backup_spec(context.get_spec()))
+
+
+async def _wait_for_change(context: ReplicaContext, spec: pb.PostgreSQLBackup | None) -> None:
+    while backup_spec(context.get_spec()) == spec:  # noqa: ASYNC110  # The spec has no event.
+        await anyio.sleep(POLL_SECONDS)
+
+
+async def _release_wal(context: ReplicaContext) -> None:
+    while True:
+        with closing(Session(context.cluster)) as session, suppress(QueryFailed):
+            if await archive_slot.release_wal(context, session):
+                return
+        await anyio.sleep(CHECK_SECONDS)

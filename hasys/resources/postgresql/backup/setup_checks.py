@@ -1,0 +1,46 @@
+"""Check on one node that archiving would work, before ``spec.backup`` is set."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.resources.postgresql.backup.archive_settings import can_replace_archive_command
+from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
+from hasys.resources.postgresql.backup.stanza import ForeignStanza, ensure_stanza
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.sql_session import Session
+from hasys.v1 import objects_pb2 as pb
+
+_ARCHIVING_QUERY = """
+select current_setting('archive_mode') <> 'off' as is_enabled, current_setting('archive_command') as command,
+  coalesce(current_setting('archive_library', true), '') as library,
+  (select system_identifier::text from pg_control_system()) as system_id
+"""
+
+
+async def prepare_primary(
+    context: ReplicaContext, spec: pb.PostgreSQLBackup, *, replace_archiving: bool
+) -> dict[str, bool | int]:
+    """Create the stanza, and return what the administrator must know. Raise ``HasysError`` if archiving cannot work."""
+    with closing(Session(context.cluster)) as session:
+        row = (await session.query(_ARCHIVING_QUERY))[0]
+    archives_elsewhere = row["library"] or not can_replace_archive_command(row["command"], spec)
+    if row["is_enabled"] and archives_elsewhere and not (replace_archiving or context.get_spec().HasField("backup")):
+        raise Refused(
+            msg(
+                "postgresql_backup.archives_elsewhere",
+                "PostgreSQL already archives its WAL in another way, which would stop; name the stanza of your "
+                "archive_command with --stanza, or add --replace-archive-command",
+            )
+        )
+    result: dict[str, bool | int] = {"needs_restart": not row["is_enabled"], "is_foreign": False, "backups": 0}
+    tool = PgBackRest(context.cluster, spec)
+    try:
+        stanza = await ensure_stanza(tool, row["system_id"], ())
+    except ForeignStanza:
+        result["is_foreign"] = True
+    else:
+        result["backups"] = len(stanza.backups)
+    return result

@@ -1,0 +1,68 @@
+"""The backup tasks of a standby: retain unarchived WAL, serve the data files, and check the repository."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from functools import partial
+
+import anyio
+
+from hasys.model.errors import HasysError
+from hasys.resources.postgresql.backup import archive_slot, file_server, role_loop
+from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
+from hasys.resources.postgresql.backup.stanza import check_stanza_exists
+from hasys.resources.postgresql.interfaces import ReplicaRecordStore, ReplicaState
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
+from hasys.v1 import objects_pb2 as pb
+
+STREAMING_STATES = (ReplicaState.IN_SYNC, ReplicaState.FOLLOWING)
+
+
+async def support_backups(context: ReplicaContext, store: ReplicaRecordStore) -> None:
+    """Run the backup tasks of a standby until cancelled."""
+
+    def create_tasks(spec: pb.PostgreSQLBackup) -> Sequence[role_loop.Task]:
+        return (
+            partial(_retain_unarchived_wal, context, store),
+            partial(_check_repository, context, store, spec),
+            partial(file_server.serve_files, context, spec),
+        )
+
+    await role_loop.run_backup_tasks(context, STREAMING_STATES, create_tasks)
+
+
+def _primary_report(context: ReplicaContext, store: ReplicaRecordStore) -> pb.PostgreSQLBackupStatus:
+    """Return the primary's report, or an empty one if it concerns another repository."""
+    report = context.backups.get_reports().get(store.record.primary, pb.CopyStatus()).postgresql.backup
+    return report if report.location == context.backups.report.location else pb.PostgreSQLBackupStatus()
+
+
+async def _retain_unarchived_wal(context: ReplicaContext, store: ReplicaRecordStore) -> None:
+    while True:
+        if context.status.state in STREAMING_STATES:
+            with closing(Session(context.cluster)) as session, suppress(QueryFailed):  # The role reports a failure.
+                position = _primary_report(context, store).archived_position
+                await archive_slot.retain_wal_from(context, session, position)
+        await anyio.sleep(role_loop.CHECK_SECONDS)
+
+
+async def _check_repository(context: ReplicaContext, store: ReplicaRecordStore, spec: pb.PostgreSQLBackup) -> None:
+    """Warn if this node could not archive after a failover."""
+    state = context.backups
+    while True:
+        if not (system := _primary_report(context, store).system):  # The stanza may not exist yet.
+            await anyio.sleep(role_loop.POLL_SECONDS)
+            continue
+        state.report.system = system
+        state.publish()
+        try:
+            await check_stanza_exists(PgBackRest(context.cluster, spec))
+        except HasysError as e:
+            if state.set_warning("repository", str(e)):
+                context.record_event("BackupRepositoryUnusable", str(e))
+            await anyio.sleep(role_loop.RETRY_SECONDS)
+        else:
+            state.set_warning("repository", "")
+            await anyio.sleep(role_loop.REFRESH_SECONDS)

@@ -1,0 +1,117 @@
+"""Follow the guide to backups of PostgreSQL, and restore from the repository with plain pgBackRest."""
+
+import json
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.manual.expectations import expect_phrases, run_inline
+from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.servers import Servers
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+AS_POSTGRES = "cd / && runuser -u postgres --"
+LOCAL_PSQL = f"{AS_POSTGRES} psql -At -v ON_ERROR_STOP=1"
+PGBACKREST = f"{AS_POSTGRES} pgbackrest --stanza=db --repo1-path=/mnt/backup/pgbackrest"
+MOUNT = "mount /dev/sdb /mnt/backup"
+
+
+@pytest.fixture
+def share(tmp_path: Path) -> Iterator[str]:
+    """Yield a device that stands in for the NFS share. The machines have one kernel, so all can mount it at once."""
+    image = tmp_path / "share.img"
+    subprocess.run(["mkfs.ext4", "-q", str(image), "500M"], check=True, capture_output=True)
+    device = subprocess.check_output(["losetup", "--find", "--show", str(image)], text=True).strip()
+    yield device
+    subprocess.run(["losetup", "--detach", device], check=True)
+
+
+@pytest.mark.page("guides/postgresql-backup.md")
+def test_postgresql_backup(share: str, servers: Servers, page: Reader) -> None:
+    servers.boot("n1", "n2", software=["postgresql", "pgbackrest"], shared_devices={"n1": share, "n2": share})
+    servers.create_cluster()
+    n1, n2 = servers["n1"], servers["n2"]
+    n1.run(f"{LOCAL_PSQL} -c 'create database shop' -c \"alter role postgres password 'secret'\"")
+    n1.run(f"{LOCAL_PSQL} shop -c \"create table orders as select 'keyboard' as item\"")
+    run_inline(servers, "n1", "hasys module install postgresql --group db --set address=192.0.2.120/24")
+    servers.wait_redundant("db")
+    n1.run(f"mkdir /mnt/backup && {MOUNT}")
+    n2.run("mkdir /mnt/backup")
+
+    page.run_until("backup setup")
+    setup = page.remaining[0].text
+    expect_phrases(page, run_inline(servers, "n1", setup, status=1), "n2: ", "same repository", "--force")
+    n2.run(MOUNT)
+    expect_phrases(page, page.run_through("backup setup"), "hasys postgresql restart db")
+    page.run_through("hasys postgresql restart")
+    servers.wait_success("n1", "hasys events | grep 'completed a backup'")
+    expect_phrases(page, run_inline(servers, "n1", "hasys get postgresql -o yaml"), "backup:", "keepFull: 2")
+    servers.wait_redundant("db")
+    page.run_through("hasys postgresql status")
+    expect_phrases(page, page.outputs[-1], "Working", "Last backup: 20")
+    servers.wait_success("n1", "hasys events | grep 'D, read from'")
+    page.run_through("--start-at")
+    run_inline(servers, "n1", "hasys module upgrade db")
+    expect_phrases(page, run_inline(servers, "n1", "hasys get postgresql -o yaml"), "keepFull: 4")
+
+    if servers.wait_redundant("db")["active"] != "n1":
+        run_inline(servers, "n1", "hasys switchover db --to n1")
+        servers.wait_redundant("db")
+    _lose_the_primary_while_it_cannot_archive(servers)
+    n1.power_on()
+    n1.wait_booted()
+    servers.wait_success("n2", "hasys status | grep 'n1: the backup repository'")
+    n1.run(MOUNT)
+    servers.wait_redundant("db")
+    run_inline(servers, "n1", "hasys switchover db --to n1")
+    servers.wait_redundant("db")
+
+    page.run_through("backup disable")
+    servers.wait_success("n1", "hasys events | grep 'no longer archives'")
+    _back_up_from_another_machine(servers, page)
+
+
+def _lose_the_primary_while_it_cannot_archive(servers: Servers) -> None:
+    n1, n2 = servers["n1"], servers["n2"]
+    n1.run("umount --lazy /mnt/backup")
+    n1.run(f"{LOCAL_PSQL} shop -c \"insert into orders values ('mouse')\" -c 'select pg_switch_wal()'")
+    n1.power_off()
+    servers.wait_success(
+        "n2", "hasys postgresql status db | grep -E 'on n2: Working, last file [0-9A-F]{24} at [^,]*$'"
+    )
+    listing = json.loads(n2.run("hasys postgresql backup list db -o json").output)
+    assert [backup["type"] for backup in listing["backups"]] == ["full", "diff"]
+    assert listing["warning"] == ""
+    n2.run("pg_createcluster 15 check --port 5440 --start-conf manual && rm -r /var/lib/postgresql/15/check/*")
+    n2.run(f"{PGBACKREST} --pg1-path=/var/lib/postgresql/15/check --archive-mode=off restore")
+    n2.run("pg_ctlcluster 15 check start")
+    servers.wait_success("n2", f"{LOCAL_PSQL} -p 5440 -c 'select pg_is_in_recovery()' | grep -x f")
+    assert n2.run(f"{LOCAL_PSQL} -p 5440 shop -c 'table orders'").output.split() == ["keyboard", "mouse"]
+    n2.run("pg_dropcluster --stop 15 check")
+
+
+def _back_up_from_another_machine(servers: Servers, page: Reader) -> None:
+    """Take a dump and a base backup through the virtual IP, and another base backup after a switchover."""
+    servers.boot("backup", software=["postgresql"], addresses={"backup": "192.0.2.50"})
+    backup = servers["backup"]
+    page.run_through("pg_dump", answers="secret")
+    rows = backup.run("pg_restore --data-only -f - /root/shop.dump").output.splitlines()
+    assert {"keyboard", "mouse"} <= set(rows)
+
+    page.run_through("createuser", answers="secret\nsecret")
+    base_backup = next(step.text for step in page.remaining if "pg_basebackup" in step.label)
+    expect_phrases(page, run_inline(servers, "backup", base_backup, status=1), "no pg_hba.conf entry")
+    verify = "/usr/lib/postgresql/15/bin/pg_verifybackup /backup/db"
+    page.run_through("pg_basebackup", answers="secret")
+    backup.run(f"{verify} && rm -r /backup/db")
+
+    run_inline(servers, "n1", "hasys switchover db --to n2")
+    run_inline(servers, "backup", base_backup, answers="secret")
+    backup.run(verify)
+    backup.power_off()
+    servers.wait_redundant("db")
+    run_inline(servers, "n1", "hasys switchover db --to n1")
+    servers.wait_redundant("db")
