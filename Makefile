@@ -198,6 +198,7 @@ postgresql: $(STAMP)  ## suite: PostgreSQL replication on real servers: all test
 
 postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL replication (root, long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random $(ARGS)
+	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
 OWN_TARGET := $(addprefix tests/e2e/,ansible browser databases install manual modules monitoring sdk shares vm)

@@ -75,6 +75,7 @@ nav:
       - Protect services and data:
           - guides/protect-a-service.md
           - guides/postgresql.md
+          - guides/postgresql-replication.md
           - guides/postgresql-backup.md
           - guides/directories.md
           - guides/drbd.md
@@ -211,6 +212,7 @@ nav:
           - development/decisions/0039-nfs-server-state.md
           - development/decisions/0040-no-asynchronous-drbd.md
           - development/decisions/0041-message-codes.md
+          - development/decisions/0042-postgresql-replication-modes.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

@@ -101,6 +101,10 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys postgresql backup setup db --start-at 03:30 --keep-full 4",
     ],
     "postgresql status": ["hasys postgresql status db", "hasys postgresql status -o json"],
+    "postgresql replication": [
+        "hasys postgresql replication db --mode quorum",
+        "hasys postgresql replication db --mode asynchronous --max-lag 30s",
+    ],
     "directory status": ["hasys directory status"],
     "directory compare": ["hasys directory compare data/data-data"],
     "volume create": [

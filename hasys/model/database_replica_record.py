@@ -33,6 +33,35 @@ class DatabaseHistory:
 
 
 @dataclass(frozen=True, slots=True)
+class StandbySet:
+    """The standbys that may take over, and the number of them that must have a commit before it is acknowledged."""
+
+    names: tuple[str, ...] = ()
+    acknowledgements: int = 0
+    """0 means that commits wait for no standby, so that a failover to one of ``names`` can lose some."""
+
+    @property
+    def is_synchronous(self) -> bool:
+        return self.acknowledgements > 0
+
+    @property
+    def read_quorum(self) -> int:
+        """The number of standbys that a failover must compare, so that one of them has every acknowledged commit."""
+        return len(self.names) - self.acknowledgements + 1 if self.is_synchronous else 1
+
+    def implies(self, other: StandbySet) -> bool:
+        """Return whether every commit that this set acknowledges is also on enough standbys of ``other``."""
+        outside = set(self.names) - set(other.names)
+        return not other.is_synchronous or self.acknowledgements - len(outside) >= other.acknowledgements
+
+    def to_change(self, floor: int) -> Pair:
+        """Return the change that records this set."""
+        if len(self.names) == self.acknowledgements == 1:
+            return Pair(self.names[0], floor)
+        return Pair("", floor, self.names, self.acknowledgements)
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaRecord:
     """The replication state that the store records for one database."""
 
@@ -60,6 +89,24 @@ class ReplicaRecord:
 
     A node that has that part keeps its data until a user moves it away.
     """
+    standbys: tuple[str, ...] = ()
+    """The members of a quorum, or the asynchronous standbys within the maximum lag. Empty if there is a ``partner``.
+
+    None of them is known to have every commit, so one that takes over requests :class:`Seal` and :class:`Claim` first.
+    """
+    acknowledgements: int = 0
+    """The number of ``standbys`` that have each acknowledged commit."""
+    sealed: bool = False
+    """Whether one of ``standbys`` has begun to take over, so that no standby may stream from the primary."""
+
+    @property
+    def standby_set(self) -> StandbySet:
+        """The standbys that may take over, in any replication mode."""
+        return StandbySet((self.partner,), 1) if self.partner else StandbySet(self.standbys, self.acknowledgements)
+
+    def without_standbys(self) -> ReplicaRecord:
+        """Return a record in which no standby may take over."""
+        return replace(self, partner="", standbys=(), acknowledgements=0, sealed=False)
 
     def force_primary(self, node: str) -> ReplicaRecord:
         """Return a record in which the replica on ``node`` is authoritative, even if it lacks commits."""
@@ -67,7 +114,7 @@ class ReplicaRecord:
             return self
         given_up = self.line or self.given_up  # 0: the previously forced replica was never promoted
         return replace(
-            self, primary=node, partner="", line=0, floor=0, generation=self.generation + 1, given_up=given_up
+            self.without_standbys(), primary=node, line=0, floor=0, generation=self.generation + 1, given_up=given_up
         )
 
     @property
@@ -81,7 +128,7 @@ class ReplicaRecord:
         return bool(self.system) and not self.primary
 
     def can_serve(self, node: str) -> bool:
-        """Return whether the group may run on ``node``.
+        """Return whether the replica on ``node`` has every acknowledged commit, so that the group may run there.
 
         Before the first start every node may, and that start determines whose data is authoritative.
         """
@@ -110,17 +157,32 @@ class Lead:
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """A request to set or clear the synchronous standby.
+    """A request to replace the standbys that may take over.
 
-    The standby ``partner`` has all commits, and every new commit waits for it. If ``partner`` is empty, commits do not
-    wait for any standby.
+    The standby ``partner`` has all commits, and every new commit waits for it. If ``partner`` is empty, the same holds
+    for some ``acknowledgements`` of the ``standbys``.
     """
 
     partner: str
     floor: int
+    standbys: tuple[str, ...] = ()
+    acknowledgements: int = 0
 
 
-Change = Begin | Lead | Pair
+@dataclass(frozen=True, slots=True)
+class Seal:
+    """A request by one of the record's ``standbys`` that all standbys disconnect from the primary."""
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """A request to make one of the record's ``standbys`` the only standby that may be promoted.
+
+    It has fetched the WAL of the others since the record was sealed.
+    """
+
+
+Change = Begin | Lead | Pair | Seal | Claim
 
 
 def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, generation: int) -> ReplicaRecord:
@@ -139,7 +201,7 @@ def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, g
                 expected=generation,
             )
         )
-    if not record.can_serve(node):
+    if not (record.can_serve(node) or (isinstance(change, Seal | Claim) and node in record.standbys)):
         raise Refused(
             msg(
                 "replica_record.outdated",
@@ -172,8 +234,10 @@ def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, g
                         primary_system=record.system,
                     )
                 )
-            updated = replace(record, system=system, primary=node, epoch=epoch, partner="", line=number, floor=floor)
-        case Pair(partner, floor):
+            updated = replace(
+                record.without_standbys(), system=system, primary=node, epoch=epoch, line=number, floor=floor
+            )
+        case Pair(partner, floor, standbys, acknowledgements):
             if (record.primary, record.epoch) != (node, epoch):
                 raise Refused(
                     msg(
@@ -184,9 +248,25 @@ def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, g
                         primary=record.primary,
                     )
                 )
-            if partner == node:
+            if node in (partner, *standbys):
                 raise Refused(
                     msg("replica_record.own_standby", "{node} cannot be its own synchronous standby", node=node)
                 )
-            updated = replace(record, partner=partner, floor=floor)
+            updated = replace(
+                record, partner=partner, floor=floor, standbys=standbys, acknowledgements=acknowledgements
+            )
+        case Seal():
+            updated = replace(record, sealed=True)
+        case Claim():
+            updated = record if record.can_serve(node) else _claim(record, node)
     return replace(updated, floor=max(record.floor, updated.floor), generation=record.generation + 1)
+
+
+def _claim(record: ReplicaRecord, node: str) -> ReplicaRecord:
+    if not record.sealed:
+        raise Refused(
+            msg("replica_record.not_sealed", "the standbys may still stream from {node}", node=record.primary)
+        )
+    # An asynchronous standby abandons the end of the timeline, which the former primary must then quarantine.
+    given_up = record.given_up if record.acknowledgements else record.line
+    return replace(record, partner=node, standbys=(), acknowledgements=0, given_up=given_up)

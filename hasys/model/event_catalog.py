@@ -564,6 +564,12 @@ _REASONS = (
         advice="hasys takes a new backup at once if the schedule is on. Otherwise take one yourself.",
     ),
     EventReason(
+        "AsynchronousFailover", W, "{resource} on {node} took over from an asynchronous primary: {cause}",
+        meaning="In asynchronous mode, a failover loses the commits that had not reached a standby.",
+        advice="When the former primary returns, hasys quarantines its data if it has such commits; `hasys quarantine "
+        "list` on that node shows the entry.",
+    ),
+    EventReason(
         "CommitsDropped", W, "{resource} on {node} dropped its last commits: {cause}",
         meaning="The replica had commits that were still waiting for the synchronous standby. It now follows the new "
         "primary without them.",

@@ -284,6 +284,9 @@ class GroupRecord:
 
 
 def _describe_in_sync(record: ReplicaRecord) -> str:
+    if record.standbys:
+        names = ", ".join((record.primary, *record.standbys))
+        return msg("placement.only_replicas_eligible", "only the replicas on {names} are recent enough", names=names)
     match [node for node in (record.primary, record.partner) if node]:
         case [node]:
             return msg("placement.only_replica_in_sync", "only the replica on {node} is in sync", node=node)

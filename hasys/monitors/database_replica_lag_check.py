@@ -13,7 +13,7 @@ from hasys.v1 import monitors_pb2 as mpb
 class ReplicaLagCheck(Check):
     """Passes if the local replica follows the primary within the lag limit.
 
-    The primary passes only while it has no synchronous standby, because readers take capacity from writers.
+    The primary passes only while it has no standby that can take over, because readers take capacity from writers.
     """
 
     def __init__(self, spec: mpb.CopyMonitor, agent: AgentState) -> None:
@@ -36,7 +36,7 @@ class ReplicaLagCheck(Check):
             return CheckResult(
                 msg(
                     "check.replica_is_primary",
-                    "the replica of {name} is the primary, with synchronous standby {node}",
+                    "the replica of {name} is the primary, with standby {node}",
                     name=name,
                     node=replica.sync_standby,
                 )

@@ -50,9 +50,10 @@ def groups_on_node(builder: DecisionBuilder, node: str) -> list[Group]:
 def _is_move_undecided(builder: DecisionBuilder, group: Group) -> bool:
     """Return whether only a later pass can tell if the group can move.
 
-    This is the case while a quorum override is being adopted, or if this decision has just changed the assignment.
+    This is the case while a quorum override is being adopted or a destination is being brought in sync, or if this
+    decision has just changed the assignment.
     """
-    return bool(group.seen.override_epochs) or builder.has_new_epoch(group.name)
+    return bool(group.seen.override_epochs or group.record.destination) or builder.has_new_epoch(group.name)
 
 
 def check_progress(builder: DecisionBuilder, op: Operation) -> None:

@@ -10,7 +10,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.placement_records import Phase
 from hasys.model.timing import format_seconds
-from hasys.placement import network_fault_failover, node_selection
+from hasys.placement import network_fault_failover, node_selection, pre_switchover_sync
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.role_table import AutomationPolicy, automation_policy_of
 
@@ -34,11 +34,11 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if preferred is not None:
         since = max(builder.wait_start_time(finding.since) for finding in group.findings)
         if builder.check_deadline_or_schedule(since + SETTLE_SECONDS):
-            builder.move_group(
+            pre_switchover_sync.move_without_loss(
+                builder,
                 name,
                 preferred,
                 group.describe_monitor_failures(group.assignment.node, MonitorAction.PREFER),
-                "MoveStarted",
             )
         return
     if group.failback is None or _was_placed_by_operator(builder, name):
@@ -54,7 +54,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         + group.failback
     )
     if builder.check_deadline_or_schedule(due):
-        builder.move_group(
+        pre_switchover_sync.move_without_loss(
+            builder,
             name,
             target,
             msg(
@@ -63,7 +64,6 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
                 node=target,
                 duration=format_seconds(group.failback),
             ),
-            "MoveStarted",
         )
 
 

@@ -12,7 +12,13 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import FaultLevel
 from hasys.model.placement_records import Phase
-from hasys.placement import directory_replica_eligibility, farms, maintenance, network_fault_failover
+from hasys.placement import (
+    database_eligibility,
+    directory_replica_eligibility,
+    farms,
+    maintenance,
+    network_fault_failover,
+)
 from hasys.placement.node_conditions import condition_of, is_manual_only_target
 
 
@@ -32,16 +38,16 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     if fault is not None:
         return fault.text
     return (
-        _explain_outdated_database(node, group)
+        _explain_outdated_database(node, group, view)
         or directory_replica_eligibility.find_obstacle(node, group, view)
         or find_unmet_precondition(node, group)
         or _explain_lost_dependency(group, view)
     )
 
 
-def _explain_outdated_database(node: str, group: Group) -> str:
+def _explain_outdated_database(node: str, group: Group, view: ClusterView) -> str:
     """Return why a database replica on this node is not in sync, with the fault if it cannot catch up by itself."""
-    if not (reason := group.outdated_data_reason(node)):
+    if not (reason := database_eligibility.find_obstacle(node, group, view)):
         return ""
     reports = (replicas[node] for _, replicas in sorted(group.replicas.items()) if node in replicas)
     return join_texts(
@@ -92,7 +98,12 @@ def _find_replica_fault(node: str, group: Group) -> str:
     """Return the fault of a replica that is still recorded as in sync, because an idle primary drops no standby."""
     for name, replicas in sorted(group.replicas.items()):
         record, replica = group.record.copies.get(name), replicas.get(node)
-        if record is not None and record.partner == node and replica is not None and replica.state == "Broken":
+        if (
+            record is not None
+            and node in record.standby_set.names
+            and replica is not None
+            and replica.state == "Broken"
+        ):
             return concat(name, ": ", replica.message or replica.state)
     return ""
 
@@ -128,12 +139,12 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
     """Return the best eligible node, or None if there is none.
 
     The criteria, most important first, are that the node serves clients (for a farm), has no preflight problem, reaches
-    its gateway, has no failed monitor, has not seen the group fail, and is preferred by the monitors.
+    its gateway, has no failed monitor, has not seen the group fail, has every commit, and is preferred by the monitors.
     """
     instances = farms.instances_by_node(group, view) if group.farm else {}
     serving = {node for node, instance in instances.items() if farms.is_serving(instance, view)}
 
-    def rank(node: str) -> tuple[bool, bool, bool, bool, bool, bool, int]:
+    def rank(node: str) -> tuple[int, ...]:
         fault, is_preferred = (
             network_fault_failover.fault_level(group, node, view),
             not group.describe_monitor_failures(node, MonitorAction.PREFER),
@@ -146,6 +157,7 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
             fault >= FaultLevel.GATEWAY,
             bool(group.describe_monitor_failures(node)),
             has_failed,
+            database_eligibility.is_asynchronous_standby(node, group),
             not is_preferred,
             fault,
         )

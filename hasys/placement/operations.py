@@ -16,6 +16,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.node_jobs import is_job_command
 from hasys.model.placement_records import NodeState, Phase
 from hasys.placement import (
+    database_eligibility,
     directory_replica_eligibility,
     drains,
     fencing,
@@ -230,8 +231,17 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
             reason=group.disk_busy_reason,
             target=target,
         )
-    if group.outdated_data_reason(target):
-        return pre_switchover_sync.prepare(builder, op) or _KEEP_PENDING
+    if group.outdated_data_reason(target) and pre_switchover_sync.can_prepare(group, builder.view):
+        return pre_switchover_sync.prepare(builder, op, target) or _KEEP_PENDING
+    loss = database_eligibility.explain_possible_loss(target, group, builder.view)
+    if loss and assignment.node and not is_lost:
+        return msg(
+            "placement.node_cannot_take",
+            "{node} cannot take {group}: {reason}",
+            node=target,
+            group=op.group,
+            reason=loss,
+        )
     return (
         _KEEP_PENDING
         if not is_lost and _must_defer_stop(builder, [group])
@@ -345,7 +355,8 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
             reason=node_selection.find_obstacle(op.node, group, builder.view),
         )
     incomplete = directory_replica_eligibility.explain_missing_writes(op.node, group, builder.view)
-    outdated = join_texts("; ", filter(None, (group.outdated_data_reason(op.node), incomplete)))
+    loss = database_eligibility.explain_possible_loss(op.node, group, builder.view)
+    outdated = join_texts("; ", filter(None, (loss, incomplete)))
     if outdated and not op.accept_loss:
         return msg(
             "placement.needs_accept_loss",

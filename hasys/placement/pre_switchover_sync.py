@@ -13,7 +13,7 @@ from hasys.model.cluster_view import ClusterView, Group, Operation, OperationTyp
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import GroupRecord, Phase
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS, format_seconds
-from hasys.placement import node_selection, scheduled_operations
+from hasys.placement import database_eligibility, node_selection, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import condition_of
 
@@ -24,17 +24,22 @@ RENEW_MARGIN_SECONDS = 15
 _STREAMING_STATES = ("Following", "InStep")
 
 
-def with_databases_assumed_in_sync(group: Group, node: str, view: ClusterView) -> Group:
-    """Return the group as it would be after every database that streams to the node had brought it in sync."""
+def can_prepare(group: Group, view: ClusterView) -> bool:
+    """Return whether the group is serving, so that its primaries can bring a destination in sync."""
     holder = view.nodes.get(group.assignment.node)
     is_serving = holder is not None and not condition_of(holder, view).is_lost and not group.is_moving
-    if not (view.prepares_moves and is_serving and group.phase in (Phase.RUNNING, Phase.DEGRADED)):
+    return view.prepares_moves and is_serving and group.phase in (Phase.RUNNING, Phase.DEGRADED)
+
+
+def with_databases_assumed_in_sync(group: Group, node: str, view: ClusterView) -> Group:
+    """Return the group as it would be after every database that streams to the node had brought it in sync."""
+    if not can_prepare(group, view):
         return group
     records = dict(group.record.copies)
     for name, replica_record in group.record.copies.items():
         replica = group.replicas.get(name, {}).get(node)
         if not replica_record.can_serve(node) and replica is not None and replica.state in _STREAMING_STATES:
-            records[name] = replace(replica_record, partner=node)
+            records[name] = replace(replica_record.without_standbys(), partner=node)
     return replace(group, record=replace(group.record, copies=records))
 
 
@@ -48,9 +53,17 @@ def with_switchover_destination(record: GroupRecord, node: str, wall: float) -> 
     return replace(record, destination=node, destination_until=int(wall) + LIFETIME_SECONDS)
 
 
-def prepare(builder: DecisionBuilder, op: Operation) -> str:
-    """Keep the node of a pending switchover recorded as the destination. Return the reason if it must be refused."""
-    group = builder.groups[op.group]
+def move_without_loss(builder: DecisionBuilder, name: str, node: str, cause: str) -> None:
+    """Begin a graceful move that no fault has caused. Bring an asynchronous standby on ``node`` in sync first."""
+    group = builder.groups[name]
+    if not (database_eligibility.is_asynchronous_standby(node, group) and can_prepare(group, builder.view)):
+        builder.move_group(name, node, cause, "MoveStarted")
+    elif group.record.destination in ("", node):  # Otherwise a switchover is being prepared, which comes first.
+        _renew_destination(builder, name, node)
+
+
+def prepare(builder: DecisionBuilder, op: Operation, node: str) -> str:
+    """Keep ``node`` recorded as the destination of a pending switchover. Return the reason if it must be refused."""
     first = next(
         other for other in builder.view.operations if other is op or _is_pending_switchover(builder, other, op)
     )
@@ -67,15 +80,19 @@ def prepare(builder: DecisionBuilder, op: Operation) -> str:
             "placement.presync_timed_out",
             "the replica on {node} was not in sync after {duration}, so {group} was not stopped; check the "
             "replication link and try again",
-            node=op.node,
+            node=node,
             duration=format_seconds(SYNC_TIMEOUT_SECONDS),
             group=op.group,
         )
-    record = with_switchover_destination(group.record, op.node, builder.view.wall_time)
-    if record is not group.record:
-        builder.set_group_record(op.group, record)
-    scheduled_operations.check_wall_deadline_or_schedule(builder, record.destination_until - RENEW_MARGIN_SECONDS + 1)
+    _renew_destination(builder, op.group, node)
     return ""
+
+
+def _renew_destination(builder: DecisionBuilder, name: str, node: str) -> None:
+    record = with_switchover_destination(builder.groups[name].record, node, builder.view.wall_time)
+    if record is not builder.groups[name].record:
+        builder.set_group_record(name, record)
+    scheduled_operations.check_wall_deadline_or_schedule(builder, record.destination_until - RENEW_MARGIN_SECONDS + 1)
 
 
 def _is_pending_switchover(builder: DecisionBuilder, other: Operation, op: Operation) -> bool:

@@ -20,6 +20,7 @@ from hasys.placement import (
     maintenance,
     network_fault_failover,
     node_selection,
+    pre_switchover_sync,
     restored_replicas,
 )
 from hasys.placement.backoff import backoff_delay
@@ -206,7 +207,7 @@ def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> P
     node, info = node_selection.select_node(group, builder.view, without=[holder]), builder.nodes.get(holder)
     must_leave = info is None or bool(info.record.shutdown_boot_id) or group.find_candidate(holder) is None
     if node is not None and (must_leave or not node_selection.find_preflight_problem(node, group, builder.view)):
-        builder.move_group(name, node, cause, "MoveStarted")
+        pre_switchover_sync.move_without_loss(builder, name, node, cause)
     elif must_leave:
         return _stop_or_delete(
             builder,

@@ -12,8 +12,8 @@ from hasys.model.cluster_view import ClusterView, Group, Node, Operation, Operat
 from hasys.model.coded_messages import msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.placement_records import OperationRecord, OperationState, Phase
+from hasys.placement import database_eligibility, node_selection, pre_switchover_sync
 from hasys.placement import group_dependencies as dependencies
-from hasys.placement import node_selection, pre_switchover_sync
 from hasys.placement.decide import evaluate_placement
 from hasys.placement.decision import RecordWrite
 from hasys.placement.decision_builder import DecisionBuilder
@@ -50,11 +50,7 @@ def predict_operation(operation: Operation, view: ClusterView) -> tuple[Operatio
     The predictions cover the groups that would move, the operation's own group, and the groups that could not leave a
     node that is being drained.
     """
-    if operation.type is OperationType.SWITCHOVER and operation.group in view.groups:
-        prepared = pre_switchover_sync.with_databases_assumed_in_sync(
-            view.groups[operation.group], operation.node, view
-        )
-        view = replace(view, groups={**view.groups, operation.group: prepared})
+    view = replace(view, groups={name: _assume_prepared(group, operation, view) for name, group in view.groups.items()})
     long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # A new leader would merely begin it later.
     builder = evaluate_placement(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
     steps = (step for change in builder.build().changes for step in change.steps if isinstance(step, RecordWrite))
@@ -71,6 +67,18 @@ def predict_operation(operation: Operation, view: ClusterView) -> tuple[Operatio
     if operation.type is OperationType.STOP and not record.message:
         record = replace(record, message=dependencies.running_dependents_warning(operation.group, view.groups))
     return record, predictions
+
+
+def _assume_prepared(group: Group, operation: Operation, view: ClusterView) -> Group:
+    """Return the group as it would be once the destination of the operation's planned move is in sync."""
+    is_switchover = operation.type is OperationType.SWITCHOVER and operation.group == group.name
+    is_drained = operation.type is OperationType.DRAIN and operation.node == group.assignment.node
+    if not (is_switchover or is_drained):
+        return group
+    node = (is_switchover and operation.node) or node_selection.select_node(
+        group, view, without=[group.assignment.node]
+    )
+    return pre_switchover_sync.with_databases_assumed_in_sync(group, node or "", view)
 
 
 def find_required_force_flag(operation: Operation, view: ClusterView) -> str:
@@ -195,6 +203,8 @@ def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) ->
     if node not in builder.nodes or builder.get_node_condition(node).is_lost:
         return Prediction(current_node, "", group.record.reason if is_impaired or node else group.assignment.cause)
     problem = builder.nodes[node].seen.preflight_errors.get(group.name, "") if node != current_node else ""
+    if node != current_node and not problem and database_eligibility.is_asynchronous_standby(node, group):
+        problem = msg("placement.prediction_asynchronous", "the latest commits can be lost (asynchronous replication)")
     reason = group.record.reason if is_impaired else problem
     if builder.nodes[node].is_leaving:
         reason = msg(

@@ -212,8 +212,8 @@ def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool,
                 if not keep_replicas:
                     if (obj.group.metadata.name, name) in volumes:
                         replicas.ClearField("system")  # DRBD decides once both sides are connected
-                    replicas.ClearField("primary")
-                    replicas.ClearField("partner")
+                    for field in ("primary", "partner", "standbys", "acknowledgements", "sealed"):
+                        replicas.ClearField(field)
                 replicas.number += TIMELINE_JUMP
                 replicas.generation += RECOVERY_JUMP
             if outdated:

@@ -69,7 +69,7 @@ def group_record(status: pb.GroupStatus) -> placement_records.GroupRecord:
 
 def replica_record_of(stored: pb.Copies) -> ReplicaRecord:
     """Return the record of which replicas of a database may take over."""
-    return _from_message(ReplicaRecord, stored)
+    return _from_message(ReplicaRecord, stored, standbys=tuple(stored.standbys))
 
 
 def in_sync_set_of(stored: pb.CopySet) -> CopySet:

@@ -869,23 +869,60 @@ class ChangeCopiesRequest(_message.Message):
 
     @_typing.final
     class Pair(_message.Message):
-        """Records the synchronous standby (`partner`). If it is empty, commits wait for no standby."""
+        """Records the synchronous standby (`partner`). If it is empty, commits wait for `acknowledgements` of `standbys`."""
 
         DESCRIPTOR: _descriptor.Descriptor
 
         PARTNER_FIELD_NUMBER: _builtins.int
         FLOOR_FIELD_NUMBER: _builtins.int
+        STANDBYS_FIELD_NUMBER: _builtins.int
+        ACKNOWLEDGEMENTS_FIELD_NUMBER: _builtins.int
         partner: _builtins.str
         floor: _builtins.int
+        acknowledgements: _builtins.int
+        @_builtins.property
+        def standbys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
         def __init__(
             self,
             *,
             partner: _builtins.str = ...,
             floor: _builtins.int = ...,
+            standbys: _abc.Iterable[_builtins.str] | None = ...,
+            acknowledgements: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["floor", b"floor", "partner", b"partner"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "floor", b"floor", "partner", b"partner", "standbys", b"standbys"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Seal(_message.Message):
+        """Makes every standby disconnect from the primary, because one of `standbys` is taking over."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        def __init__(
+            self,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Claim(_message.Message):
+        """Records that this one of `standbys` has fetched the WAL of the others."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        def __init__(
+            self,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -897,6 +934,8 @@ class ChangeCopiesRequest(_message.Message):
     BEGIN_FIELD_NUMBER: _builtins.int
     LEAD_FIELD_NUMBER: _builtins.int
     PAIR_FIELD_NUMBER: _builtins.int
+    SEAL_FIELD_NUMBER: _builtins.int
+    CLAIM_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     group: _builtins.str
     name: _builtins.str
@@ -911,6 +950,10 @@ class ChangeCopiesRequest(_message.Message):
     def lead(self) -> Global___ChangeCopiesRequest.Lead: ...
     @_builtins.property
     def pair(self) -> Global___ChangeCopiesRequest.Pair: ...
+    @_builtins.property
+    def seal(self) -> Global___ChangeCopiesRequest.Seal: ...
+    @_builtins.property
+    def claim(self) -> Global___ChangeCopiesRequest.Claim: ...
     def __init__(
         self,
         *,
@@ -922,12 +965,14 @@ class ChangeCopiesRequest(_message.Message):
         begin: Global___ChangeCopiesRequest.Begin | None = ...,
         lead: Global___ChangeCopiesRequest.Lead | None = ...,
         pair: Global___ChangeCopiesRequest.Pair | None = ...,
+        seal: Global___ChangeCopiesRequest.Seal | None = ...,
+        claim: Global___ChangeCopiesRequest.Claim | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "lead", b"lead", "pair", b"pair"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "lead", b"lead", "pair", b"pair", "seal", b"seal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "epoch", b"epoch", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "epoch", b"epoch", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair", "seal", b"seal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair", "seal", "claim"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 
@@ -2230,13 +2275,29 @@ class DatabaseView(_message.Message):
     PRIMARY_FIELD_NUMBER: _builtins.int
     TIMELINE_FIELD_NUMBER: _builtins.int
     REPLICAS_FIELD_NUMBER: _builtins.int
+    REPLICATION_FIELD_NUMBER: _builtins.int
+    SYNCHRONOUS_STANDBYS_FIELD_NUMBER: _builtins.int
+    ACKNOWLEDGEMENTS_FIELD_NUMBER: _builtins.int
+    MAX_LAG_FIELD_NUMBER: _builtins.int
     primary: _builtins.str
     """The node whose replica was last opened for writing."""
     timeline: _builtins.int
     """The timeline on which that replica writes."""
+    replication: _builtins.str
+    """The mode in the spec: Synchronous | Quorum | Asynchronous"""
+    acknowledgements: _builtins.int
+    """The number of them that must have a commit. 0 if commits wait for no standby."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___DatabaseReplicaView]:
         """One for each node of the group."""
+
+    @_builtins.property
+    def synchronous_standbys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The standbys that commits wait for now."""
+
+    @_builtins.property
+    def max_lag(self) -> _duration_pb2.Duration:
+        """Set in asynchronous mode."""
 
     def __init__(
         self,
@@ -2244,10 +2305,14 @@ class DatabaseView(_message.Message):
         primary: _builtins.str = ...,
         timeline: _builtins.int = ...,
         replicas: _abc.Iterable[Global___DatabaseReplicaView] | None = ...,
+        replication: _builtins.str = ...,
+        synchronous_standbys: _abc.Iterable[_builtins.str] | None = ...,
+        acknowledgements: _builtins.int = ...,
+        max_lag: _duration_pb2.Duration | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["max_lag", b"max_lag"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["primary", b"primary", "replicas", b"replicas", "timeline", b"timeline"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "max_lag", b"max_lag", "primary", b"primary", "replicas", b"replicas", "replication", b"replication", "synchronous_standbys", b"synchronous_standbys", "timeline", b"timeline"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

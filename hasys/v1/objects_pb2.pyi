@@ -1337,6 +1337,9 @@ class Copies(_message.Message):
     FLOOR_FIELD_NUMBER: _builtins.int
     GENERATION_FIELD_NUMBER: _builtins.int
     GIVEN_UP_FIELD_NUMBER: _builtins.int
+    STANDBYS_FIELD_NUMBER: _builtins.int
+    ACKNOWLEDGEMENTS_FIELD_NUMBER: _builtins.int
+    SEALED_FIELD_NUMBER: _builtins.int
     system: _builtins.str
     """The identifier of the database cluster. Empty if it never ran under hasys."""
     primary: _builtins.str
@@ -1355,6 +1358,14 @@ class Copies(_message.Message):
     """Increases with each change."""
     given_up: _builtins.int
     """A timeline whose end an operator discarded. A replica that was the primary on it is preserved."""
+    acknowledgements: _builtins.int
+    """The number of `standbys` that have each acknowledged commit. 0 if asynchronous."""
+    sealed: _builtins.bool
+    """One of `standbys` is taking over, so no standby may stream from the primary."""
+    @_builtins.property
+    def standbys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The members of a quorum, or the asynchronous standbys that are within the maximum lag. Empty if `partner` is set."""
+
     def __init__(
         self,
         *,
@@ -1367,10 +1378,13 @@ class Copies(_message.Message):
         floor: _builtins.int = ...,
         generation: _builtins.int = ...,
         given_up: _builtins.int = ...,
+        standbys: _abc.Iterable[_builtins.str] | None = ...,
+        acknowledgements: _builtins.int = ...,
+        sealed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["epoch", b"epoch", "floor", b"floor", "generation", b"generation", "given_up", b"given_up", "line", b"line", "number", b"number", "partner", b"partner", "primary", b"primary", "system", b"system"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "epoch", b"epoch", "floor", b"floor", "generation", b"generation", "given_up", b"given_up", "line", b"line", "number", b"number", "partner", b"partner", "primary", b"primary", "sealed", b"sealed", "standbys", b"standbys", "system", b"system"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3074,6 +3088,42 @@ class PostgreSQLSpec(_message.Message):
     GoOn: PostgreSQLSpec.Alone.ValueType  # 0
     Wait: PostgreSQLSpec.Alone.ValueType  # 1
 
+    class _Replication:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _ReplicationEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[PostgreSQLSpec._Replication.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        Synchronous: PostgreSQLSpec._Replication.ValueType  # 0
+        Quorum: PostgreSQLSpec._Replication.ValueType  # 1
+        Asynchronous: PostgreSQLSpec._Replication.ValueType  # 2
+
+    class Replication(_Replication, metaclass=_ReplicationEnumTypeWrapper):
+        """Selects what a commit waits for. Synchronous waits for one standby, Quorum for a majority of the servers at the
+        primary's site, and Asynchronous for no standby, so that a failover can lose commits.
+        """
+
+    Synchronous: PostgreSQLSpec.Replication.ValueType  # 0
+    Quorum: PostgreSQLSpec.Replication.ValueType  # 1
+    Asynchronous: PostgreSQLSpec.Replication.ValueType  # 2
+
+    class _RemoteSynchronous:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _RemoteSynchronousEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[PostgreSQLSpec._RemoteSynchronous.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        Fallback: PostgreSQLSpec._RemoteSynchronous.ValueType  # 0
+        Never: PostgreSQLSpec._RemoteSynchronous.ValueType  # 1
+
+    class RemoteSynchronous(_RemoteSynchronous, metaclass=_RemoteSynchronousEnumTypeWrapper):
+        """Selects whether a replica at a remote site becomes the synchronous standby while no other standby is available.
+        Fallback allows that. Never allows it only with alone: Wait.
+        """
+
+    Fallback: PostgreSQLSpec.RemoteSynchronous.ValueType  # 0
+    Never: PostgreSQLSpec.RemoteSynchronous.ValueType  # 1
+
     CLUSTER_FIELD_NUMBER: _builtins.int
     FIRST_COPY_FIELD_NUMBER: _builtins.int
     ALONE_FIELD_NUMBER: _builtins.int
@@ -3082,12 +3132,18 @@ class PostgreSQLSpec(_message.Message):
     AFTER_FIELD_NUMBER: _builtins.int
     ON_START_FAILURE_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
+    REPLICATION_FIELD_NUMBER: _builtins.int
+    MAX_LAG_FIELD_NUMBER: _builtins.int
+    REMOTE_SYNCHRONOUS_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     """A Debian cluster name such as 15/main, or the absolute path of the data directory. It must be the same on every node."""
     first_copy: _builtins.str
     """The node whose data is used at the first start. Required if several nodes have data."""
     alone: Global___PostgreSQLSpec.Alone.ValueType
     on_start_failure: Global___OnFailure.ValueType
+    replication: Global___PostgreSQLSpec.Replication.ValueType
+    remote_synchronous: Global___PostgreSQLSpec.RemoteSynchronous.ValueType
+    """If absent, a new resource gets Never, and an existing one keeps its value."""
     @_builtins.property
     def clients(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The networks from which every node accepts clients with TLS and a password. Other clients need your own entry in pg_hba.conf."""
@@ -3100,6 +3156,10 @@ class PostgreSQLSpec(_message.Message):
     def backup(self) -> Global___PostgreSQLBackup:
         """Archives the WAL and takes scheduled backups with pgBackRest."""
 
+    @_builtins.property
+    def max_lag(self) -> _duration_pb2.Duration:
+        """With Asynchronous, how far a standby may be behind and still take over. 10s if absent."""
+
     def __init__(
         self,
         *,
@@ -3111,12 +3171,17 @@ class PostgreSQLSpec(_message.Message):
         after: _abc.Iterable[_builtins.str] | None = ...,
         on_start_failure: Global___OnFailure.ValueType = ...,
         backup: Global___PostgreSQLBackup | None = ...,
+        replication: Global___PostgreSQLSpec.Replication.ValueType = ...,
+        max_lag: _duration_pb2.Duration | None = ...,
+        remote_synchronous: Global___PostgreSQLSpec.RemoteSynchronous.ValueType | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "restart", b"restart"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "backup", b"backup", "max_lag", b"max_lag", "remote_synchronous", b"remote_synchronous", "restart", b"restart"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "alone", b"alone", "backup", b"backup", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "on_start_failure", b"on_start_failure", "restart", b"restart"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "after", b"after", "alone", b"alone", "backup", b"backup", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "max_lag", b"max_lag", "on_start_failure", b"on_start_failure", "remote_synchronous", b"remote_synchronous", "replication", b"replication", "restart", b"restart"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__remote_synchronous: _TypeAlias = _typing.Literal["remote_synchronous"]  # noqa: Y015
+    _WhichOneofArgType__remote_synchronous: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__remote_synchronous) -> _WhichOneofReturnType__remote_synchronous | None: ...
 
 Global___PostgreSQLSpec: _TypeAlias = PostgreSQLSpec  # noqa: Y015
 

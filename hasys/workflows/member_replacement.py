@@ -415,9 +415,11 @@ def _find_obstacles(objects: GroupObjects, view: api.GroupView, node: str, is_re
         else:
             report = resource.status.copies.get(node, pb.CopyStatus(state="Unknown"))
             state, detail = report.state, get_prose(report, "message")
-        # A database has only one synchronous standby, and a remote site has none.
+        # A database has at most one standby in state InStep, and a remote site has none.
         record = objects.group.status.copies.get(name, pb.Copies())
-        stays_asynchronous = is_remote or record.partner in set(node_names(objects.group)) - {node}
+        stays_asynchronous = (
+            is_remote or node in record.standbys or record.partner in set(node_names(objects.group)) - {node}
+        )
         # The last report of a reinstalled node can be that of the old machine, which the record no longer names.
         is_recorded = name in directories or node in (record.primary, record.partner)
         if not (state in _CURRENT_REPLICA_STATES and is_recorded) and not (state == "Following" and stays_asynchronous):

@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, copy_object, metadata, ref_of, unwrap_resource
+from hasys.api.schema.postgresql_replication import keep_replication_settings
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -196,6 +197,7 @@ def _keep_member_settings(obj: pb.Object, stored: pb.Object | None, kept_names: 
         return
     if obj.HasField("postgresql"):
         obj.postgresql.spec.first_copy = stored.postgresql.spec.first_copy
+        keep_replication_settings(obj.postgresql.spec, stored.postgresql.spec)
     if stored.postgresql.spec.HasField("backup") and not obj.postgresql.spec.HasField("backup"):
         obj.postgresql.spec.backup.CopyFrom(stored.postgresql.spec.backup)
     metadata(obj).labels.update({**metadata(stored).labels, **metadata(obj).labels})

@@ -185,7 +185,9 @@ def _resource_json(resource: api.ResourceView) -> dict[str, Any]:
 def database_json(database: api.DatabaseView) -> dict[str, Any]:
     """Return the JSON representation of a PostgreSQL database. An unknown lag is null."""
     return {
-        **pick_fields(database, "primary", "timeline"),
+        **pick_fields(database, "primary", "timeline", "replication", "acknowledgements"),
+        "synchronousStandbys": list(database.synchronous_standbys),
+        "maxLagSeconds": seconds(database.max_lag) if database.HasField("max_lag") else None,
         "replicas": [
             {
                 **pick_fields(replica, "node", "state", "message", "can_take_over"),

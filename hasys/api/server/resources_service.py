@@ -169,6 +169,11 @@ class ResourcesService:
         for obj in request.objects:
             keep_stored_content(obj, self._machine)
             fill_defaults(obj)
+            if (resource := unwrap_resource(obj)) is not None:
+                before = self._machine.get(ref_of(obj))
+                resource_kind(resource).complete_spec(
+                    resource, None if before is None else unwrap_resource(before), self._machine.cluster_level
+                )
             if obj.HasField("cluster"):
                 stored = self._machine.cluster()
                 expand_timing(obj.cluster.spec, stored.spec if stored is not None else None)

@@ -13,6 +13,7 @@ from hasys.api.schema.json_output import (
 )
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
+from hasys.cli.output.database_status import summarize_database
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
 from hasys.cli.output.printing import (
     TimeFormatter,
@@ -235,10 +236,11 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
     for i, resource in enumerate(group.resources):
         branch = "└" if i == last else "├"
         state, node = displayed_state_and_node(resource.state, resource.node, get_prose(resource, "message"))
+        facts = (get_prose(resource, "message"), *summarize_database(resource.database))
         yield [
             Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(state),
             Text(node or "-"), Text(""), Text(""), Text(""),
-            _translated_text(get_prose(resource, "message")),
+            Text("; ".join(translate(fact) for fact in facts if fact)),
         ]  # fmt: skip
     for i, monitor in enumerate(group.monitors, start=len(group.resources)):
         branch = "└" if i == last else "├"

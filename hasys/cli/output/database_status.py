@@ -15,6 +15,7 @@ from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
 
 COLUMNS = ("NODE", "STATE", "CAN TAKE OVER", "TIMELINE", "LAG", "REPLAY LAG", "VERSION", "MESSAGE")
 
@@ -30,19 +31,60 @@ def render_database(group: str, resource: api.ResourceView) -> list[RenderableTy
     ]
 
 
+def summarize_database(database: api.DatabaseView) -> list[str]:
+    """Return the short facts about a database that ``hasys status`` shows. There are none unless it has a primary."""
+    primary = next((replica for replica in database.replicas if replica.state == "Primary"), None)
+    if primary is None:
+        return []
+    facts = [msg("database_status.timeline", "timeline {timeline}", timeline=database.timeline)]
+    if database.replication != "Synchronous":
+        facts.append(database.replication)
+    if lags := [f"{r.node} {_format_lag(r.lag)}" for r in database.replicas if r.HasField("lag")]:
+        facts.append(msg("database_status.lag", "lag {lags}", lags=", ".join(lags)))
+    if (state := primary.details.archiver.state) not in ("", "Off"):
+        facts.append(msg("database_status.archive_state", "archive {state}", state=state))
+    return facts
+
+
+def _format_lag(lag: pb.PostgreSQLLag) -> str:
+    return format_bytes(lag.flush_bytes) + (f" ({format_duration(lag.time)})" if lag.time.seconds else "")
+
+
 def _replica_row(replica: api.DatabaseReplicaView) -> Sequence[str]:
-    lag, has_lag = replica.lag, replica.HasField("lag")
-    delay = f" ({format_duration(lag.time)})" if lag.time.seconds else ""
+    has_lag = replica.HasField("lag")
     return (
         replica.node,
         replica.state,
         "yes" if replica.can_take_over else "no",
         str(replica.details.timeline or "-"),
-        format_bytes(lag.flush_bytes) + delay if has_lag else "-",
-        format_bytes(lag.replay_bytes) if has_lag else "-",
+        _format_lag(replica.lag) if has_lag else "-",
+        format_bytes(replica.lag.replay_bytes) if has_lag else "-",
         replica.details.version or "-",
         get_prose(replica, "message"),
     )
+
+
+def _describe_replication(database: api.DatabaseView) -> Iterator[str]:
+    names = ", ".join(database.synchronous_standbys)
+    if len(database.synchronous_standbys) > 1:
+        state = msg(
+            "database_status.waits_for_quorum",
+            "commits wait for {count} of {names}",
+            count=database.acknowledgements,
+            names=names,
+        )
+    elif names:
+        state = msg("database_status.waits_for_standby", "commits wait for {node}", node=names)
+    elif database.HasField("max_lag"):
+        state = msg(
+            "database_status.max_lag",
+            "a standby may take over if it is at most {duration} behind",
+            duration=format_duration(database.max_lag),
+        )
+    else:
+        state = msg("database_status.no_standby", "there is no synchronous standby now")
+    mode = translate(database.replication)
+    yield msg("database_status.replication", "Replication: {mode}; {state}", mode=mode, state=state)
 
 
 def _describe_archive(database: api.DatabaseView) -> Iterator[str]:
@@ -69,6 +111,7 @@ def _describe_archive(database: api.DatabaseView) -> Iterator[str]:
 
 
 _SUMMARIES: Sequence[Callable[[api.DatabaseView], Iterator[str]]] = (
+    _describe_replication,
     _describe_archive,
     describe_backups,
 )  # fmt: skip

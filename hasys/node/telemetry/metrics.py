@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
 
 Sample = tuple[tuple[str, ...], float]
 """The label values and the value of one series."""
@@ -88,6 +89,28 @@ def _make_replica_reader(value: Callable[[api.CopyView], float], *, remote: bool
     )
 
 
+def _make_database_reader(value: Callable[[api.DatabaseReplicaView], float | None]) -> SampleReader:
+    """Return a reader for one value of each PostgreSQL replica. ``value`` returns None if it is unknown."""
+    return lambda status: (
+        ((group.name, resource.name, replica.node), float(result))
+        for group in status.groups
+        for resource in group.resources
+        for replica in resource.database.replicas
+        if (result := value(replica)) is not None
+    )
+
+
+def _make_lag_reader(value: Callable[[pb.PostgreSQLLag], float]) -> SampleReader:
+    return _make_database_reader(lambda replica: value(replica.lag) if replica.HasField("lag") else None)
+
+
+def _make_archiver_reader(value: Callable[[pb.PostgreSQLArchiver], float | None]) -> SampleReader:
+    """Return a reader for one value of each PostgreSQL server that archives WAL."""
+    return _make_database_reader(
+        lambda replica: None if replica.details.archiver.state in ("", "Off") else value(replica.details.archiver)
+    )
+
+
 def _commit_latency(status: api.StatusResponse) -> Iterator[Sample]:
     commits = status.cluster.commits
     if commits.count:
@@ -101,6 +124,7 @@ def _commit_latency(status: api.StatusResponse) -> Iterator[Sample]:
 
 
 G, K, H = MetricType.GAUGE, MetricType.COUNTER, MetricType.HISTOGRAM
+_DATABASE_LABELS = ("group", "database", "node")
 
 UP = Metric(
     "hasys_up", G, (), "1 if a cluster server responded to the latest request. If not, no other status is exported."
@@ -378,6 +402,88 @@ ALL_METRICS = (
         ("group", "directory", "node"),
         "Catch-up rate of the replica.",
         _make_replica_reader(lambda c: c.rate),
+    ),
+    Metric(
+        "hasys_postgresql_acknowledgements",
+        G,
+        ("group", "database", "mode"),
+        "Number of standbys that each commit waits for. The label 'mode' is the replication mode in the spec.",
+        lambda s: (
+            ((g.name, r.name, r.database.replication), float(r.database.acknowledgements))
+            for g in s.groups
+            for r in g.resources
+            if r.HasField("database")
+        ),
+    ),
+    Metric(
+        "hasys_postgresql_primary",
+        G,
+        _DATABASE_LABELS,
+        "1 if the replica is the primary and acknowledges commits.",
+        _make_database_reader(lambda r: r.state == "Primary"),
+    ),
+    Metric(
+        "hasys_postgresql_can_take_over",
+        G,
+        _DATABASE_LABELS,
+        "1 if the replica is a standby whose data allows a failover to it.",
+        _make_database_reader(lambda r: r.can_take_over),
+    ),
+    Metric(
+        "hasys_postgresql_timeline",
+        G,
+        _DATABASE_LABELS,
+        "The timeline of the replica.",
+        _make_database_reader(lambda r: r.details.timeline or None),
+    ),
+    Metric(
+        "hasys_postgresql_wal_position_bytes",
+        G,
+        _DATABASE_LABELS,
+        "The position up to which the replica has the WAL on disk.",
+        _make_database_reader(lambda r: r.details.position or None),
+    ),
+    Metric(
+        "hasys_postgresql_lag_bytes",
+        G,
+        _DATABASE_LABELS,
+        "WAL of the primary that is not on the standby's disk yet.",
+        _make_lag_reader(lambda lag: lag.flush_bytes),
+    ),
+    Metric(
+        "hasys_postgresql_lag_seconds",
+        G,
+        _DATABASE_LABELS,
+        "Age of the oldest WAL that is not on the standby's disk yet.",
+        _make_lag_reader(lambda lag: seconds(lag.time)),
+    ),
+    Metric(
+        "hasys_postgresql_replay_lag_bytes",
+        G,
+        _DATABASE_LABELS,
+        "WAL of the primary that queries on the standby do not see yet.",
+        _make_lag_reader(lambda lag: lag.replay_bytes),
+    ),
+    Metric(
+        "hasys_postgresql_archiver_ok",
+        G,
+        _DATABASE_LABELS,
+        "1 if WAL archiving works, 0 if it fails or has stalled. Absent if the server does not archive.",
+        _make_archiver_reader(lambda a: a.state == "Working"),
+    ),
+    Metric(
+        "hasys_postgresql_archiver_pending_files",
+        G,
+        _DATABASE_LABELS,
+        "Number of WAL files that wait to be archived.",
+        _make_archiver_reader(lambda a: a.pending),
+    ),
+    Metric(
+        "hasys_postgresql_archiver_last_time_seconds",
+        G,
+        _DATABASE_LABELS,
+        "Time at which the last WAL file was archived, as Unix time.",
+        _make_archiver_reader(lambda a: a.last_time.seconds or None),
     ),
     Metric(
         "hasys_server_ok",

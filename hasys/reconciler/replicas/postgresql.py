@@ -10,7 +10,7 @@ from __future__ import annotations
 import hmac
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 import anyio
@@ -23,6 +23,7 @@ from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.errors import HasysError, Refused
+from hasys.model.placement_records import NodeState
 from hasys.model.replica_rebuild import no_other_primary_message, with_rebuild_advice
 from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.fence_plan_builder import ref_of
@@ -169,7 +170,8 @@ class ManagedReplica(ReplicaRecordClient):
 
     def _primary_to_follow(self) -> Peer | None:
         """Return the peer to follow, or None if there has been no primary yet or this node was the last one."""
-        return self._get_peer(self.record.primary)
+        peer = self._get_peer(self.record.primary)
+        return peer and replace(peer, is_lost=False, is_sealed=self.record.sealed)
 
     def _get_peer(self, name: str) -> Peer | None:
         node, local_name = self._context.cache.nodes.get(name), self._context.node
@@ -178,7 +180,9 @@ class ManagedReplica(ReplicaRecordClient):
         is_remote = name in find_async_nodes(local_name, self._context.cache, self.ref.group)
         group = self._context.cache.groups.get(self.ref.group)
         is_destination = group is not None and group.status.destination == name
-        return Peer(name, ",".join(node.spec.addresses), is_remote, is_destination)
+        return Peer(
+            name, ",".join(node.spec.addresses), is_remote, is_destination, node.status.state == NodeState.LOST.value
+        )
 
     # ------------------------------------------------------------ control
     def start_following(self) -> None:
@@ -284,6 +288,7 @@ class ManagedReplica(ReplicaRecordClient):
             self._replica = await context.open_replica(
                 self.spec.cluster, paths, self._on_change, self._on_event, lambda: self.spec
             )
+            self._replica.get_peers = self.peers
             self._replica.details.on_change = lambda: self._report_status(self.status)
             self._replica.context.backups.attach(context.node, self._get_reports, self._get_own_address)
         return self._replica

@@ -5,6 +5,7 @@ The result is only reported. It has no influence on the choice of the standby or
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
 from hasys.resources.postgresql.synchronous_standby_names import PrimarySnapshot
@@ -18,6 +19,7 @@ MAX_BACKDATE_SECONDS = 30.0
 
 PostgreSQL shows when a statement began, not when it began to wait, so the estimate includes its execution time.
 """
+_QUORUM = re.compile(r"ANY (\d+) ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +40,9 @@ class CommitWaitTracker:
 
     def observe(self, snapshot: PrimarySnapshot, now: float) -> None:
         """Update :attr:`waiting_since` from a snapshot that was taken at ``now``."""
-        acknowledged = max((standby.flushed for standby in snapshot.standbys if standby.priority), default=0)
+        quorum = _QUORUM.match(snapshot.standby_names)
+        positions = sorted((standby.flushed for standby in snapshot.standbys if standby.priority), reverse=True)
+        acknowledged = max(positions[int(quorum[1]) - 1 if quorum else 0 :], default=0)
         # Clients that give up do not end a reported wait, because their next commit would wait again.
         is_blocked = bool(snapshot.waiting) or (
             self.waiting_since is not None and bool(snapshot.standby_names) and acknowledged < snapshot.flush_lsn

@@ -54,6 +54,10 @@ class Peer:
     """
     is_destination: bool = False
     """Whether a planned move is about to go to this node, so that its replica becomes the synchronous standby."""
+    is_lost: bool = False
+    """Whether the cluster has declared the node lost."""
+    is_sealed: bool = False
+    """For the primary that a standby follows, whether the standby must stay disconnected for a failover."""
 
 
 class ReplicaState(StrEnum):
@@ -70,7 +74,7 @@ class ReplicaState(StrEnum):
     STARTING = "Starting"
     """The server is recovering or looking for the primary. ``position`` and ``replay_backlog`` show its progress."""
     FOLLOWING = "Following"
-    """The replica streams from the primary but may not take over."""
+    """The replica streams from the primary, and is not known to have every acknowledged commit."""
     IN_SYNC = "InStep"
     """The replica is the synchronous standby. It has every acknowledged commit and may take over."""
     PROMOTING = "Promoting"
@@ -95,7 +99,7 @@ class ReplicaStatus:
     timeline: int = 0
     """The current timeline, or 0 if it is not known yet."""
     sync_standby: str = ""
-    """For a primary, the node of the synchronous standby, or "" if there is none."""
+    """For a primary, the nodes of the standbys that may take over, separated by commas, or "" if there are none."""
     commits_waiting_since: float | None = None
     """For a primary whose commits wait for a standby that acknowledges nothing, the monotonic time when that began."""
     position: int = 0

@@ -23,6 +23,7 @@ from hasys.resources.postgresql.config_maintenance import (
     restore_managed_precedence,
 )
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind, parse_history
+from hasys.resources.postgresql.failover_catch_up import catch_up_and_claim, report_possible_loss
 from hasys.resources.postgresql.hasys_login_role import ensure_login, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
 from hasys.resources.postgresql.primary_connection_probe import wait_until_unreachable
@@ -76,7 +77,11 @@ class PrimaryRole:
             context.write_probe.reset()  # The results concern an earlier server.
             await self._wait_for_permit()
             await self._start_as_standby(hosts)
+            if is_unproven := context.node in record.standbys:
+                await catch_up_and_claim(context, self._store, peers(), _FAST_REPLAY_SETTINGS)
             await self._replay_all_wal(hosts)
+            if is_unproven and not record.acknowledgements:
+                await report_possible_loss(context, record.primary)
             await self._promote()
         errors: list[Exception] = []  # The first is raised directly, not in an exception group.
         async with anyio.create_task_group() as tasks:

@@ -120,6 +120,13 @@ async def query_state(
     )
 
 
+async def query_value(cluster: PostgresCluster, peer: Peer, password: str, sql: str) -> str:
+    """Return the result of ``sql`` on the server on ``peer``. Raise :class:`UpstreamUnavailable` on failure."""
+    return await to_thread.run_sync(
+        _psql, cluster, peer, "hasys", password, sql, QUERY_TIMEOUT_SECONDS, abandon_on_cancel=True
+    )
+
+
 async def query_size(cluster: PostgresCluster, peer: Peer, password: str) -> int:
     """Return the size of the primary's data in bytes. Raise :class:`UpstreamUnavailable` on failure."""
     sql = "select sum(pg_tablespace_size(oid))::bigint from pg_tablespace"

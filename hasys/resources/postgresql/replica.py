@@ -74,6 +74,8 @@ class PostgresReplica:
         of an event (PartnerJoined, PartnerDropped, CommitUnconfirmed, CommitsDropped, ForeignStart). ``get_spec``
         returns the latest spec of the resource.
         """
+        self.get_peers: Callable[[], Sequence[Peer]] = tuple
+        """Return the other nodes of the group. The owner of the replica sets this function."""
         run_dir = paths.records.directory.parent  # Only root can access this directory.
         runtime_file = (
             run_dir.with_name(f"{run_dir.name}-postgresql") / f"{paths.instance.group}-{paths.instance.name}.conf"
@@ -84,6 +86,7 @@ class PostgresReplica:
             lambda: get_spec().clients,
             required=lambda: required_by_spec(get_spec(), cluster),
             node=node,
+            peer_hosts=lambda: [peer.host for peer in self.get_peers()],
         )
 
         def on_foreign_start(cause: str) -> None:

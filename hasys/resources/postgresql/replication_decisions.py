@@ -73,7 +73,7 @@ def can_modify_data(node: str, record: ReplicaRecord, upstream: UpstreamState) -
 
     They may not if the replica is allowed to take over, or is about to become the synchronous standby.
     """
-    return node not in (record.partner, record.primary) and f'"{node}"' not in upstream.standby_names
+    return node not in (record.primary, *record.standby_set.names) and f'"{node}"' not in upstream.standby_names
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,11 +116,9 @@ def sync_candidates(
     )
 
 
-def have_senders_reloaded(standbys: Sequence[StandbyInfo], sync_standby: str) -> bool:
-    """Return whether every WAL sender knows that commits wait only for ``sync_standby``, or for none if it is ""."""
-    return all((standby.priority == 1) == (standby.name == sync_standby) for standby in standbys) and (
-        not sync_standby or any(standby.name == sync_standby for standby in standbys)
-    )
+def have_senders_reloaded(standbys: Sequence[StandbyInfo], names: Collection[str]) -> bool:
+    """Return whether every WAL sender knows that commits wait only for the standbys in ``names``."""
+    return all((standby.priority == 1) == (standby.name in names) for standby in standbys)
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ from hasys.v1 import objects_pb2 as pb
 INTERVAL_SECONDS = 5.0
 """The interval between measurements, and therefore the minimum time between two reports to the store."""
 STATE_CHECK_SECONDS = 0.5
-"""The interval between checks for a change of state, which is measured at once."""
+"""The interval between checks for a change of state or timeline, which is reported at once."""
 ARCHIVE_STALL_SECONDS = 60.0
 """The time for which a file must wait, while no file is archived, until the archiver counts as stalled."""
 _PART = "replication"
@@ -46,18 +46,18 @@ async def report_replication_metrics(context: ReplicaContext, peers: Callable[[]
     session, tracker = Session(context.cluster), LagTracker()
     try:
         while True:
-            state, details = context.status.state, pb.PostgreSQLReplica()
+            state, timeline, details = context.status.state, context.status.timeline, pb.PostgreSQLReplica()
             if state in _SERVING_STATES:
                 try:
                     details = await _measure(session, tracker, {peer.name for peer in peers()})
                 except QueryFailed:  # The role reports why the server does not answer.
                     details = pb.PostgreSQLReplica()
-                details.timeline = context.status.timeline
+                details.timeline = timeline
             else:
                 session.close()
             context.details.set(_PART, details)
             with anyio.move_on_after(INTERVAL_SECONDS):
-                while context.status.state is state:  # noqa: ASYNC110  # A short delay merges quick changes.
+                while (context.status.state, context.status.timeline) == (state, timeline):  # noqa: ASYNC110
                     await anyio.sleep(STATE_CHECK_SECONDS)
     finally:
         session.close()

@@ -97,6 +97,8 @@ class ManagedConfig:
     required: Callable[[], Sequence[RequiredSetting]] = tuple
     """A function that returns the settings that the resource's optional features require."""
     node: str = ""
+    peer_hosts: Callable[[], Sequence[str]] = tuple
+    """A function that returns the hosts of the other replicas. A standby admits them for a failover in quorum mode."""
 
     @property
     def node_file(self) -> Path:
@@ -309,7 +311,9 @@ class ManagedConfig:
         PostgreSQL uses the first rule that matches. The rules for the hasys role therefore precede the user's rules,
         and the rules for ``clients`` follow them.
         """
-        addresses = [address for host in hosts for address in host.split(",")]  # A node may have several.
+        addresses = [
+            address for host in dict.fromkeys((*hosts, *self.peer_hosts())) for address in host.split(",")
+        ]  # A node may have several.
         sources = [
             "samehost",
             *(

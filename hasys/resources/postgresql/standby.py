@@ -390,7 +390,8 @@ class StandbyRole:
     def _set_upstream(self, peer: Peer | None, **settings: str) -> None:
         """Make the server stream from ``peer``, or from no node if it is None."""
         context = self._context
-        conninfo = context.settings.primary_conninfo(peer.host, context.node, context.password) if peer else ""
+        host = "" if peer is None or peer.is_sealed else peer.host
+        conninfo = host and context.settings.primary_conninfo(host, context.node, context.password)
         context.settings.write_standby_settings(primary_conninfo=conninfo, **settings)
         context.server.reload()
         self._followed_peer = peer

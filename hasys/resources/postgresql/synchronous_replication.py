@@ -1,7 +1,8 @@
-"""Manage the primary's synchronous standby, which is the one other replica that has every acknowledged commit.
+"""Manage the standbys that commits wait for and that may take over, in every replication mode.
 
-When a standby is added, the store is updated last. When one is dropped, the store is updated first. At every moment the
-store therefore names only a standby that commits wait for, and that standby may safely take over.
+When commits begin to wait for more, the store is updated last. When they begin to wait for less, the store is updated
+first. At every moment the store therefore promises no more than PostgreSQL enforces.
+:mod:`hasys.resources.postgresql.standby_selection` chooses the standbys.
 """
 
 from __future__ import annotations
@@ -9,31 +10,39 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 import anyio
 
+from hasys.api.schema.postgresql_replication import max_lag_seconds
 from hasys.model.coded_messages import concat, msg
-from hasys.model.database_replica_record import Pair
+from hasys.model.database_replica_record import Pair, StandbySet
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.commit_wait_tracker import CommitWaitTracker
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
 from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
-from hasys.resources.postgresql.remote_primary_queries import RELEASE_REQUEST_PREFIX
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.replication_decisions import (
-    MAX_LAG_SECONDS,
     AckStall,
     CommitSample,
-    WalSample,
-    sync_candidates,
     track_ack_stall,
     unacknowledged_commits,
 )
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
 from hasys.resources.postgresql.sql_session import QueryFailed
-from hasys.resources.postgresql.synchronous_standby_names import PrimarySnapshot, SyncStandbyNames
+from hasys.resources.postgresql.standby_observer import StandbyObserver
+from hasys.resources.postgresql.standby_selection import (
+    Mode,
+    Policy,
+    Selection,
+    describe_drop,
+    describe_standbys,
+    select_standbys,
+)
+from hasys.resources.postgresql.synchronous_standby_names import PrimarySnapshot, SyncStandbyNames, format_standby_names
 from hasys.resources.postgresql.user_replication_slot_tracker import SlotTracker
+from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.2
 """The interval between checks of the primary."""
@@ -50,6 +59,9 @@ without one.
 """
 POSITION_UPDATE_SECONDS = 60.0
 """The interval at which the store is told the position that every failover candidate has reached."""
+
+QUORUM_MAX_LAG_SECONDS = 5.0
+"""The lag at which a standby leaves the quorum, because it would delay a failover."""
 
 RECONNECT_TIMEOUT_SECONDS = 30.0
 """The time within which a busy server must answer again."""
@@ -79,8 +91,9 @@ class SyncReplication:
             allow_alone,
         )
         self._no_standby_value = "" if allow_alone else BLOCK_COMMITS
-        self.standby = ""
-        self._wal_samples: deque[WalSample] = deque()
+        self.standbys = StandbySet()
+        """The standbys that the store names."""
+        self._observer = StandbyObserver()
         self._stall: AckStall | None = None
         self._commit_samples: deque[CommitSample] = deque(maxlen=3)
         self._waiting_at_join: frozenset[int] = frozenset()
@@ -136,10 +149,10 @@ class SyncReplication:
                 self._config_error = await bypass_config_errors(self._context.server, self._context.settings)
             snapshot = await self._sync_names.query_replication_state()
             if await self._has_settings_drift(snapshot):
-                if self.standby or anyio.current_time() >= self._retry_at:  # Otherwise a repair has just failed.
+                if self.standbys.names or anyio.current_time() >= self._retry_at:  # Otherwise a repair has just failed.
                     await self._repair_drift(snapshot)
             elif not self._superseded:
-                await self._reconcile_sync_standby(snapshot, anyio.current_time())
+                await self._reconcile_standbys(snapshot, anyio.current_time())
             if anyio.current_time() >= self._next_slot_check and not self._superseded:
                 self._next_slot_check = anyio.current_time() + SLOT_CHECK_SECONDS
                 with suppress(QueryFailed):  # The next snapshot shows whether the server has failed.
@@ -152,76 +165,59 @@ class SyncReplication:
         flight.
         """
         snapshot = await self._sync_names.query_replication_state()
-        self.standby, self._waiting_at_join = self._store.record.partner, snapshot.waiting
+        self.standbys, self._waiting_at_join = self._store.record.standby_set, snapshot.waiting
         self._sync_names.value = snapshot.standby_names
-        if not snapshot.is_overridden and snapshot.standby_names != (
-            f'"{self.standby}"' if self.standby else self._no_standby_value
-        ):
-            await self._drop_standby(
-                msg(
-                    "postgresql.standby_change_interrupted",
-                    "an earlier agent had begun to change the synchronous standby",
-                ),
-                (),
+        expected = format_standby_names(self.standbys) if self.standbys.is_synchronous else self._no_standby_value
+        if not snapshot.is_overridden and snapshot.standby_names != expected:
+            cause = msg(
+                "postgresql.standby_change_interrupted", "an earlier agent had begun to change the synchronous standby"
             )
+            if await self._clear_record(cause):
+                await self._continue_without_standby()
 
-    async def _reconcile_sync_standby(self, snapshot: PrimarySnapshot, now: float) -> None:
-        """Add, drop or replace the synchronous standby as the current state requires."""
-        self._wal_samples.append(WalSample(now, snapshot.flush_lsn))
-        while len(self._wal_samples) > 2 and self._wal_samples[1].at <= now - MAX_LAG_SECONDS:
-            self._wal_samples.popleft()
-        peers = self._peers()
-        nodes, remote = [peer.name for peer in peers], {peer.name for peer in peers if peer.is_remote}
-        eligible = sync_candidates(snapshot.standbys, tuple(self._wal_samples), now, nodes, remote)
-        destination = next((peer.name for peer in peers if peer.is_destination), "")
-        eligible.sort(key=lambda name: name != destination)
-        if self.standby:
-            self._report_unacknowledged_commits(snapshot)
-            self._stall = track_ack_stall(
-                self._stall, bool(snapshot.waiting), snapshot.get_standby_flush_lsn(self.standby), now
-            )
-            candidates = [name for name in eligible if name != self.standby]
-            if f"{RELEASE_REQUEST_PREFIX}{self.standby}" in snapshot.session_names:
-                await self._drop_standby(
-                    msg("postgresql.standby_needs_rebuild", "its replica must be rebuilt"), candidates
-                )
-            elif self.standby not in nodes:
-                await self._drop_standby(
-                    msg("postgresql.standby_left_group", "the node has left the group"), candidates
-                )
-            elif destination in candidates and now >= self._retry_at:
-                await self._drop_standby(
-                    msg("postgresql.standby_switchover_target", "a switchover to {node} is planned", node=destination),
-                    candidates,
-                )
-            elif self.standby in remote and self.standby != destination and candidates and candidates[0] not in remote:
-                await self._drop_standby(
-                    msg(
-                        "postgresql.local_standby_returned",
-                        "{node} is available again at the site of the primary",
-                        node=candidates[0],
-                    ),
-                    candidates,
-                )
-            elif self._stall is not None and self._stall.has_timed_out(now) and (candidates or self._allow_alone):
-                await self._drop_standby(
-                    msg("postgresql.standby_stalled", "commits are waiting, and the standby acknowledges no WAL"),
-                    candidates,
-                )
-            elif now > self._recorded_at + POSITION_UPDATE_SECONDS:
-                await self._record_standby_flush_position()
-        elif eligible and now >= self._retry_at:
-            await self._add_standby(eligible[0])
+    def _policy(self) -> Policy:
+        spec = self._context.get_spec()
+        mode = Mode[pb.PostgreSQLSpec.Replication.Name(spec.replication).upper()]
+        return Policy(
+            mode,
+            self._allow_alone,
+            allow_remote=spec.remote_synchronous == pb.PostgreSQLSpec.Fallback or not self._allow_alone,
+            max_lag=max_lag_seconds(spec) if mode is Mode.ASYNCHRONOUS else QUORUM_MAX_LAG_SECONDS,
+        )
+
+    async def _reconcile_standbys(self, snapshot: PrimarySnapshot, now: float) -> None:
+        """Add, drop or replace standbys as the current state requires."""
+        policy, record = self._policy(), self._store.record
+        if not (self.standbys.is_synchronous or record.standby_set.is_synchronous):
+            self.standbys = record.standby_set  # The last request of an earlier agent may have arrived late.
+        seen = self._observer.observe(snapshot, self._peers(), policy, record.floor, now)
+        seen = replace(seen, stalled=self._find_stalled(snapshot, now), may_retry=now >= self._retry_at)
+        selection = select_standbys(self.standbys, policy, seen)
+        if selection.standbys != self.standbys:
+            await self._change_standbys(selection)
+        elif self.standbys.is_synchronous and now > self._recorded_at + POSITION_UPDATE_SECONDS:
+            await self._record_standby_flush_position()
+
+    def _find_stalled(self, snapshot: PrimarySnapshot, now: float) -> list[str]:
+        """Return the standbys for which commits have waited too long."""
+        if not self.standbys.is_synchronous:
+            return []
+        acknowledged = snapshot.get_acknowledged_lsn(self.standbys)
+        self._report_unacknowledged_commits(snapshot, acknowledged)
+        self._stall = track_ack_stall(self._stall, bool(snapshot.waiting), acknowledged, now)
+        if self._stall is None or not self._stall.has_timed_out(now):
+            return []
+        return [name for name in self.standbys.names if snapshot.get_standby_flush_lsn(name) <= acknowledged]
 
     async def _record_standby_flush_position(self) -> None:
         position = 0
         with anyio.move_on_after(CATCH_UP_TIMEOUT_SECONDS):
-            position = await self._sync_names.wait_for_flush(self.standby)
+            position = await self._sync_names.wait_for_flush(self.standbys)
         if position:
-            await self._update_replica_record(Pair(self.standby, position))
+            await self._update_replica_record(self.standbys.to_change(position))
 
-    def _report_unacknowledged_commits(self, snapshot: PrimarySnapshot) -> None:
-        self._commit_samples.append(CommitSample(snapshot.waiting, snapshot.get_standby_flush_lsn(self.standby)))
+    def _report_unacknowledged_commits(self, snapshot: PrimarySnapshot, acknowledged: int) -> None:
+        self._commit_samples.append(CommitSample(snapshot.waiting, acknowledged))
         if count := len(unacknowledged_commits(self._commit_samples) - self._waiting_at_join):
             cause = msg(
                 "postgresql.commits_unacknowledged",
@@ -229,64 +225,67 @@ class SyncReplication:
                 "or its session ended",
                 count=count,
                 en_s="s" * (count != 1),
-                node=self.standby,
+                node=", ".join(self.standbys.names),
             )
             self._context.record_event("CommitUnconfirmed", cause)
         self._waiting_at_join &= snapshot.waiting
 
-    async def _add_standby(self, node: str) -> None:
-        """Make ``node`` the synchronous standby of a primary that has none.
+    async def _change_standbys(self, selection: Selection) -> None:
+        """Change the record and the server in the order in which the record stays true."""
+        previous, target = self.standbys, selection.standbys
+        if not target.names:
+            if await self._clear_record(selection.cause) and previous.is_synchronous:
+                await self._continue_without_standby()
+        elif not target.is_synchronous:
+            if await self._record_standbys(target, 0, selection.cause) and previous.is_synchronous:
+                await self._sync_names.allow_commits_without_standby()
+        elif not await self._switch_synchronous_standbys(selection) and not self._superseded:
+            cause = msg("postgresql.standby_change_timed_out", "the standbys did not catch up in time")
+            if not self.standbys.is_synchronous or await self._clear_record(cause):
+                await self._continue_without_standby()
 
-        Commits are blocked first. Once the store records two replicas, no commit may be acknowledged by one alone.
-        """
-        if not (await self._sync_names.block_commits(BLOCK_TIMEOUT_SECONDS) and await self._switch_sync_standby(node)):
-            await self._continue_without_standby()
-
-    async def _switch_sync_standby(self, node: str) -> bool:
-        """Make commits wait for ``node`` and record it in the store. Return False if it does not catch up in time.
-
-        Commits must already be waiting, either for no standby or for a previous one that the store no longer names.
-        """
-        position = await self._sync_names.require_standby(node, CATCH_UP_TIMEOUT_SECONDS)
-        if position is None:
-            return False
-        # From here on only the store's answer can end the need for this standby, because the request may take effect
+    async def _switch_synchronous_standbys(self, selection: Selection) -> bool:
+        """Make commits wait for the selected standbys and record them. Return False if they do not catch up in time."""
+        previous, target = self.standbys, selection.standbys
+        if not previous.is_synchronous:
+            # Once the store records a standby, no commit may be acknowledged by the primary alone.
+            is_ready = await self._sync_names.block_commits(BLOCK_TIMEOUT_SECONDS)
+        elif target.implies(previous):
+            is_ready = True
+        elif previous.implies(target):
+            is_ready = await self._record_standbys(target, 0, selection.cause)
+        else:
+            is_ready = await self._clear_record(selection.cause, staying=target.names)
+        position = (
+            await self._sync_names.require_standbys(target, previous, CATCH_UP_TIMEOUT_SECONDS) if is_ready else None
+        )
+        # From here on only the store's answer can end the need for these standbys, because the request may take effect
         # late.
-        if await self._update_replica_record(Pair(node, position)):
-            self.standby, self._stall = node, None
-            self._commit_samples.clear()
-            self._waiting_at_join = (await self._sync_names.query_replication_state()).waiting
-            self._context.record_event(
-                "PartnerJoined",
-                msg(
-                    "postgresql.synchronous_standby_added",
-                    "{node} is the synchronous standby; it has every acknowledged commit and can take over",
-                    node=node,
-                ),
-            )
+        if position is None or not await self._record_standbys(target, position, selection.cause):
+            return False
+        self._commit_samples.clear()
+        self._waiting_at_join = (await self._sync_names.query_replication_state()).waiting
         return True
 
-    async def _drop_standby(self, cause: str, candidates: Sequence[str]) -> None:
-        """Drop the synchronous standby, and switch to the first of ``candidates`` if there is one.
+    async def _clear_record(self, cause: str, staying: Sequence[str] = ()) -> bool:
+        """Record that no standby may take over. Commits may then stop waiting. Return False if superseded."""
+        return await self._record_standbys(StandbySet(), await self._sync_names.emit_wal_record(), cause, staying)
 
-        The store is updated first. As long as it names the standby, that standby may be given the group, and so must
-        have every acknowledged commit.
+    async def _record_standbys(self, target: StandbySet, floor: int, cause: str, staying: Sequence[str] = ()) -> bool:
+        """Record ``target`` in the store, with events for the change. Return False if this node was superseded.
+
+        ``cause`` says why standbys are dropped. Those in ``staying`` are about to be recorded again.
         """
-        if not await self._update_replica_record(Pair("", await self._sync_names.emit_wal_record())):
-            return
-        dropped, self.standby, self._stall = self.standby, "", None
-        if dropped:
-            self._context.record_event(
-                "PartnerDropped",
-                msg(
-                    "postgresql.synchronous_standby_dropped",
-                    "{node} is no longer the synchronous standby and cannot take over: {cause}",
-                    node=dropped,
-                    cause=cause,
-                ),
-            )
-        if not (candidates and await self._switch_sync_standby(candidates[0])):
-            await self._continue_without_standby()
+        if not await self._update_replica_record(target.to_change(floor)):
+            return False
+        previous, self.standbys, self._stall = self.standbys, target, None
+        for node in sorted(set(previous.names) - {*target.names, *staying}):
+            self._observer.record_drop(node, anyio.current_time())
+            self._context.record_event("PartnerDropped", describe_drop(node, previous, cause))
+        is_new = target.acknowledgements != previous.acknowledgements or not set(target.names) <= set(previous.names)
+        if target.names and (is_new or (target.is_synchronous and target != previous)):
+            self._context.record_event("PartnerJoined", describe_standbys(target, self._policy().max_lag))
+        return True
 
     async def _continue_without_standby(self) -> None:
         """Let commits proceed or wait, according to ``allow_alone``, now that there is no synchronous standby.
@@ -362,9 +361,6 @@ class SyncReplication:
         The store is updated first, because commits that were acknowledged since the change may exist only on this
         replica.
         """
-        if not await self._update_replica_record(Pair("", await self._sync_names.emit_wal_record())):
-            return
-        dropped, self.standby, self._stall = self.standby, "", None
         cause = (
             msg(
                 "postgresql.standby_names_changed",
@@ -374,19 +370,14 @@ class SyncReplication:
             if snapshot.is_crash_safe
             else msg("postgresql.not_crash_safe", "fsync or full_page_writes was off")
         )
-        self._context.record_event(
-            "PartnerDropped",
-            (
-                msg(
-                    "postgresql.synchronous_standby_dropped",
-                    "{node} is no longer the synchronous standby and cannot take over: {cause}",
-                    node=dropped,
-                    cause=cause,
-                )
-                if dropped
-                else msg("postgresql.no_standby_can_take_over", "no standby can take over: {cause}", cause=cause)
-            ),
-        )
+        had_standbys = bool(self.standbys.names)
+        if not await self._clear_record(cause):
+            return
+        if not had_standbys:
+            self._context.record_event(
+                "PartnerDropped",
+                msg("postgresql.no_standby_can_take_over", "no standby can take over: {cause}", cause=cause),
+            )
         await restore_managed_precedence(self._context.server, self._context.settings)
         await self._continue_without_standby()
 
@@ -396,7 +387,7 @@ class SyncReplication:
             message = msg(
                 "postgresql.commits_wait_for_standby",
                 "commits are waiting for synchronous standby {node}, which acknowledges no WAL",
-                node=self.standby,
+                node=", ".join(self.standbys.names),
             )
         if self._config_error:
             message = concat(message, "; ", self._config_error) if message else self._config_error
@@ -412,7 +403,7 @@ class SyncReplication:
             )
         if self._slots.warning:
             message = concat(message, "; ", self._slots.warning) if message else self._slots.warning
-        if not self.standby and not self._allow_alone:
+        if not self.standbys.is_synchronous and not self._allow_alone:
             message, state = (
                 msg(
                     "postgresql.commits_wait_for_any_standby",
@@ -423,7 +414,7 @@ class SyncReplication:
         self._context.set_state(
             state,
             message,
-            sync_standby=self.standby,
+            sync_standby=", ".join(self.standbys.names),
             position=snapshot.flush_lsn,
             commits_waiting_since=self._commit_wait.waiting_since,
         )

@@ -7,12 +7,13 @@ verified before the next one, by observing that a commit waits or returns unackn
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 
 import anyio
 
+from hasys.model.database_replica_record import StandbySet
 from hasys.resources.postgresql.config_maintenance import (
     bypass_config_errors,
     is_overridden,
@@ -72,6 +73,16 @@ class PrimarySnapshot:
         """Return the position that the standby on ``node`` has flushed, or 0 if it is not connected."""
         return max((standby.flushed for standby in self.standbys if standby.name == node), default=0)
 
+    def get_acknowledged_lsn(self, standbys: StandbySet) -> int:
+        """Return the position that as many of these synchronous standbys have flushed as a commit waits for."""
+        return sorted(map(self.get_standby_flush_lsn, standbys.names))[-standbys.acknowledgements]
+
+
+def format_standby_names(standbys: StandbySet) -> str:
+    """Return the value of ``synchronous_standby_names`` for a set of synchronous standbys."""
+    names = ", ".join(f'"{name}"' for name in standbys.names)
+    return names if len(standbys.names) == 1 else f"ANY {standbys.acknowledgements} ({names})"
+
 
 class SyncStandbyNames:
     """The ``synchronous_standby_names`` setting of one primary. Its methods must not be called concurrently."""
@@ -122,10 +133,10 @@ class SyncStandbyNames:
         """
         return int(await self._server.session.query_value(_PROBE_COMMIT))
 
-    async def wait_for_flush(self, standby: str) -> int:
-        """Wait until ``standby`` has flushed all WAL up to a new position, and return that position."""
+    async def wait_for_flush(self, standbys: StandbySet) -> int:
+        """Wait until enough of ``standbys`` have flushed all WAL up to a new position, and return that position."""
         position = await self.emit_wal_record()
-        while (await self.query_replication_state()).get_standby_flush_lsn(standby) < position:
+        while (await self.query_replication_state()).get_acknowledged_lsn(standbys) < position:
             await self.emit_wal_record()
             await anyio.sleep(POLL_SECONDS)
         return position
@@ -142,7 +153,7 @@ class SyncStandbyNames:
                 await restore_managed_precedence(self._server, self._settings)
                 await self.write_and_signal_reload("")
                 await anyio.sleep(RELOAD_SECONDS)
-            elif have_senders_reloaded(snapshot.standbys, "") and not await self.probe_commit_waits():
+            elif have_senders_reloaded(snapshot.standbys, ()) and not await self.probe_commit_waits():
                 return
             await self.emit_wal_record()
             await anyio.sleep(POLL_SECONDS)
@@ -156,18 +167,31 @@ class SyncStandbyNames:
             return True
         return False
 
-    async def require_standby(self, standby: str, timeout: float) -> int | None:
-        """Make every commit wait for ``standby`` alone.
+    async def require_standbys(self, standbys: StandbySet, previous: StandbySet, timeout: float) -> int | None:
+        """Make every commit wait for ``standbys`` instead of ``previous``.
 
-        Return the position from which that holds, once the standby has all WAL before it. Return None on a timeout.
+        Return the position from which that holds, once enough standbys have all WAL before it. Return None on a
+        timeout.
         """
-        await self.write_and_signal_reload(f'"{standby}"')
-        with anyio.move_on_after(timeout):
-            while not have_senders_reloaded((await self.query_replication_state()).standbys, standby):
-                await self.emit_wal_record()
-                await anyio.sleep(POLL_SECONDS)
-            return await self.wait_for_flush(standby)
+        deadline = anyio.current_time() + timeout
+        # Each WAL sender combines its own idea of how many standbys are needed with the priorities of the others. If
+        # that number may change, no sender may count until all have given up the previous value.
+        if max(standbys.acknowledgements, previous.acknowledgements) > 1:
+            await self.write_and_signal_reload(BLOCK_COMMITS)
+            with anyio.CancelScope(deadline=deadline) as blocking:
+                await self._wait_for_senders(())
+            if blocking.cancelled_caught:
+                return None
+        await self.write_and_signal_reload(format_standby_names(standbys))
+        with anyio.CancelScope(deadline=deadline):
+            await self._wait_for_senders(standbys.names)
+            return await self.wait_for_flush(standbys)
         return None
+
+    async def _wait_for_senders(self, names: Collection[str]) -> None:
+        while not have_senders_reloaded((await self.query_replication_state()).standbys, names):
+            await self.emit_wal_record()
+            await anyio.sleep(POLL_SECONDS)
 
     async def probe_commit_waits(self) -> bool:
         """Send a tiny commit and return whether it waits for a standby. Raise ``QueryFailed`` on failure."""

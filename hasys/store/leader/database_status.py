@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from hasys.api.schema.postgresql_replication import max_lag_seconds
 from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.cluster_view import ClusterView
+from hasys.placement import database_eligibility
 from hasys.placement.node_conditions import condition_of
 from hasys.store.record_conversion import replica_record_of
 from hasys.v1 import api_pb2 as api
@@ -15,12 +18,26 @@ def database_view(group: pb.Group, database: pb.PostgreSQL, view: ClusterView | 
     record = replica_record_of(group.status.copies.get(database.metadata.name, pb.Copies()))
     reports = {node: report for node, report in database.status.copies.items() if _is_reachable(node, view)}
     primary = reports.get(record.primary, pb.CopyStatus())
-    result = api.DatabaseView(primary=record.primary, timeline=record.line)
+    result = api.DatabaseView(
+        primary=record.primary,
+        timeline=record.line,
+        replication=pb.PostgreSQLSpec.Replication.Name(database.spec.replication),
+        synchronous_standbys=record.standby_set.names if record.standby_set.is_synchronous else (),
+        acknowledgements=record.standby_set.acknowledgements,
+    )
+    if database.spec.replication == pb.PostgreSQLSpec.Asynchronous:
+        result.max_lag.CopyFrom(duration(max_lag_seconds(database.spec)))
     for node in sorted(candidate.name for candidate in group.spec.nodes):
         replica = result.replicas.add(node=node, state="Unknown")
         if (report := reports.get(node)) is not None:
             replica.state = report.state
-            replica.can_take_over = node != record.primary and record.can_serve(node) and report.state == "InStep"
+            replica.can_take_over = (
+                node in record.standby_set.names
+                and report.state != "Broken"
+                and view is not None
+                and group.metadata.name in view.groups
+                and not database_eligibility.find_obstacle(node, view.groups[group.metadata.name], view)
+            )
             set_prose(replica, message=get_prose(report, "message"))
             replica.details.CopyFrom(report.postgresql)
         if node in primary.postgresql.standbys:

@@ -56,6 +56,8 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
         node, pre_switchover_sync.with_databases_assumed_in_sync(group, node, view) if prepared else group, view
     ):
         return reason
+    if not prepared and (reason := group.outdated_data_reason(node)):  # The other site cannot fetch what it lacks.
+        return reason
     if (
         not prepared
         and directory_replica_eligibility.can_receive_final_batch(node, group, view)

@@ -29,6 +29,13 @@ def sample_status() -> api.StatusResponse:
     data.copies.add(node="n1", state="Writing")
     data.copies.add(node="n2", state="Joining", bytes_left=1000, rate=100.0)
     data.copies.add(node="dr1", state="Following").age.FromSeconds(20)
+    database = group.resources.add(kind="PostgreSQL", name="pg", node="n1", state="Running").database
+    database.replication, database.timeline, database.acknowledgements = "Synchronous", 2, 1
+    archiver = pb.PostgreSQLArchiver(state="Failing", pending=3, last_time=Timestamp(seconds=1_700_000_000))
+    database.replicas.add(
+        node="n1", state="Primary", details=pb.PostgreSQLReplica(timeline=2, position=5000, archiver=archiver)
+    )
+    database.replicas.add(node="n2", state="Unknown", lag=pb.PostgreSQLLag(flush_bytes=2000, time=duration(7)))
     balancer = group.resources.add(kind="LoadBalancer", name="shop", node="n1", state="Running")
     balancer.servers.update({"192.0.2.11:80": "", "192.0.2.12:80": "it drains"})
     group.monitors.add(name="load", node="n1", state="Ok", watches="cpu")

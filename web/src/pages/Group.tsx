@@ -1,6 +1,7 @@
 import { Link } from 'wouter'
 import { AcknowledgeButton } from '../components/AcknowledgeButton'
 import { ActionMenu } from '../components/ActionMenu'
+import { DatabasePanel } from '../components/DatabasePanel'
 import { DifferencesPanel } from '../components/DifferencesPanel'
 import { DrillPanel } from '../components/DrillPanel'
 import { EventList, mergeEvents } from '../components/EventList'
@@ -107,6 +108,9 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
         <Panel title={t('group.shares')} flush>
           <FarmInstances instances={view.seats} />
         </Panel>
+      )}
+      {view.resources.map(
+        ({ name, database }) => database && <DatabasePanel key={name} name={name} database={database} />,
       )}
       <Panel
         title={t('group.flow')}

@@ -101,7 +101,7 @@ class Kind:
 
 @dataclass(frozen=True, kw_only=True)
 class ResourceKind(Kind, Generic[ResourceT]):
-    """The description of one kind of resource. Every function is pure.
+    """The description of one kind of resource. No function does I/O.
 
     :class:`hasys.resources.kind_registration.Implementation` describes how a node runs the kind.
     """
@@ -111,6 +111,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
     feature_level: Callable[[ResourceT], tuple[str, int] | None] = lambda resource: None
     """Return a description and the level of a feature that the resource uses and that is newer than its kind."""
 
+    complete_spec: Callable[[ResourceT, ResourceT | None, int], None] = lambda resource, stored, level: None
+    """Fill in the defaults of an applied resource that depend on its stored version or on the cluster level."""
     check_spec: Callable[[ResourceT], Iterable[Problem]] = lambda resource: ()
     """Yield the contradictions between fields that are individually valid."""
     check_in_state: Callable[[Ref, ResourceT, PendingState], Iterable[Problem]] = lambda ref, resource, state: ()

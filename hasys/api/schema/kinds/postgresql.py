@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.api.schema.postgresql_backup_validation import check_backup_spec
+from hasys.api.schema.postgresql_replication import check_replication, complete_replication, has_replication_settings
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -24,11 +25,16 @@ def _check_against_state(ref: Ref, database: pb.PostgreSQL, state: PendingState)
 
 def _check_spec(database: pb.PostgreSQL) -> Iterator[Problem]:
     yield from check_backup_spec(database.spec)
+    yield from check_replication(database.spec)
 
 
 def _required_cluster_level(database: pb.PostgreSQL) -> tuple[str, int] | None:
     if database.spec.HasField("backup"):
         return msg("feature.postgresql_backup", "a PostgreSQL backup"), cluster_level.POSTGRESQL_OPERATIONS
+    if has_replication_settings(database.spec):
+        return msg(
+            "feature.postgresql_replication", "a PostgreSQL replication mode"
+        ), cluster_level.POSTGRESQL_OPERATIONS
     return None
 
 
@@ -44,6 +50,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     message=pb.PostgreSQL,
     level=4,
     feature_level=_required_cluster_level,
+    complete_spec=complete_replication,
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),

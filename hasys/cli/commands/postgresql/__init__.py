@@ -9,6 +9,7 @@ import click
 SUBCOMMANDS = (
     "backup",
     "status",
+    "replication",
 )  # fmt: skip
 """The modules of this package that define a command of the same name."""
 

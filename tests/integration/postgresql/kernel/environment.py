@@ -16,6 +16,7 @@ import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -76,7 +77,7 @@ class FakeStore:
 
     def assign(self, node: str) -> int:
         """Assign the group to a node and return the new epoch. Raise ``Refused`` where placement would."""
-        if not self.record.can_serve(node):
+        if not (self.record.can_serve(node) or node in self.record.standbys):
             raise Refused(f"the copy on {node} may be older than that on {self.record.primary}")
         self.node, self.epoch = node, self.epoch + 1
         return self.epoch
@@ -203,6 +204,7 @@ class Node:
             lambda: self.env.spec,
             quarantine=self.quarantine,
         )
+        self.replica.get_peers = self.peers
         self.replica.context.backups.attach(self.name, self.env.reports, lambda: self.host)
 
     def _on_change(self) -> None:
@@ -251,8 +253,9 @@ class Node:
         return [Peer(node.name, f"{SUBNET}.250,{node.host}") for node in self.env.nodes if node is not self]
 
     def primary_peer(self) -> Peer | None:
-        name = self._store_view.record.primary
-        return next((peer for peer in self.peers() if peer.name == name), None)
+        record = self._store_view.record
+        peers = (replace(peer, is_sealed=record.sealed) for peer in self.peers() if peer.name == record.primary)
+        return next(peers, None)
 
     async def start_standby(self) -> None:
         """Run the replica as a standby from now on."""
@@ -460,10 +463,10 @@ class Environment:
         await self.primary.query("drop table if exists r")
         await self.primary.query("create table r (n int primary key)")
         for node in self.nodes:
-            await self._wait_for_table(node)
+            await self.wait_for_table(node)
             node.clear_history()
 
-    async def _wait_for_table(self, node: Node) -> None:
+    async def wait_for_table(self, node: Node) -> None:
         """Wait until the table can be queried on a node.
 
         A replica's status alone is not enough: it may predate a crash of the primary, and the replica may be about to

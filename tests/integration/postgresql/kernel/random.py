@@ -1,9 +1,10 @@
 """Inject random faults into three real servers while clients write and record which commits were acknowledged.
 
-    python -m tests.integration.postgresql.kernel.random --minutes 10 --seed 1 [--break RULE]
+    python -m tests.integration.postgresql.kernel.random --minutes 10 --seed 1 [--break RULE] [--mode MODE]
 
 The run ends with a summary, or with exit status 1 and the acknowledged commits that are missing. ``--break`` violates
-one rule of the design on purpose, and the run must detect that.
+one rule of the design on purpose, and the run must detect that. With ``--mode mixed``, the replication mode keeps
+changing.
 """
 
 from __future__ import annotations
@@ -22,10 +23,12 @@ import asyncpg
 
 from hasys.model.database_replica_record import Change, Pair, ReplicaRecord
 from hasys.model.errors import Refused
+from hasys.resources.postgresql import failover_catch_up
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.promotion import PrimaryRole
 from hasys.resources.postgresql.synchronous_replication import SyncReplication
 from hasys.resources.postgresql.synchronous_standby_names import SyncStandbyNames
+from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.environment import PORT, Environment, FakeStore, Node, create_environment
 
 CLIENT_COUNT = 6
@@ -130,15 +133,42 @@ class FaultRun:
         """Inject one random fault, and fail over if the fault requires it."""
         # Without this wait, a slow machine restarts the primary again and again before any standby has rejoined.
         if self.targets_checkpointer or self.rng.random() < 0.6:
-            await self.env.wait_for_sync_standby(self.primary)
+            await self._wait_for_standby()
         primary, record = self.primary, self.env.store.record
-        sync_standby = next((node for node in self.env.nodes if node.name == record.partner), None)
+        names = record.standby_set.names if record.standby_set.is_synchronous else ()
+        sync_standby = self.rng.choice([node for node in self.env.nodes if node.name in names] or [None])
         kind = self.rng.choice(self.kinds)
-        if sync_standby is None and kind in ("power", "isolated", "pause", "partner", "switch", "unheard"):
+        if sync_standby is None and kind in ("power", "isolated", "pause", "partner", "switch", "unheard", "behind"):
             kind = "again"
         self.metrics.faults[kind] += 1
         self.log(kind, primary.name, record)
         await getattr(self, f"_{kind}")(primary, sync_standby)
+
+    async def _wait_for_standby(self) -> None:
+        await self.env.wait_until(
+            lambda: self.primary.state is ReplicaState.PRIMARY and self.env.store.record.standby_set.is_synchronous,
+            description=f"{self.primary.name} has a synchronous standby",
+        )
+
+    async def _mode(self, primary: Node, sync_standby: Node | None) -> None:
+        """Replicate asynchronously for a while, and then change to one of the synchronous modes."""
+        if self.rng.random() < 0.5:
+            self.env.spec.replication = pb.PostgreSQLSpec.Asynchronous
+            await self.env.wait_until(lambda: not self.env.store.record.standby_set.is_synchronous)
+            await anyio.sleep(self.rng.uniform(0, 1))
+        self.env.spec.replication = self.rng.choice([pb.PostgreSQLSpec.Synchronous, pb.PostgreSQLSpec.Quorum])
+
+    async def _behind(self, primary: Node, sync_standby: Node) -> None:
+        """Fail over to a standby that has missed the latest commits, if it is still eligible then."""
+        sync_standby.send_signal(signal.SIGSTOP)
+        await anyio.sleep(self.rng.uniform(0.1, 0.8))
+        self.fault_at = anyio.current_time()
+        await primary.power_off()
+        await sync_standby.power_off()
+        is_eligible = sync_standby.name in self.env.store.record.standby_set.names
+        first, second = (sync_standby, primary) if is_eligible else (primary, sync_standby)
+        await self.promote(first)
+        await second.start_standby()
 
     async def _power(self, primary: Node, sync_standby: Node) -> None:
         """Cut the power of the primary and fail over."""
@@ -198,10 +228,14 @@ class FaultRun:
         for node in self.env.nodes:
             await node.power_off()
         record = self.env.store.record
-        eligible = [node for node in self.env.nodes if record.can_serve(node.name)]
-        await self.promote(self.rng.choice(eligible))
+        quorum = record.standbys if record.acknowledgements else ()
+        chosen = self.rng.choice([n for n in self.env.nodes if record.can_serve(n.name) or n.name in quorum])
         for node in self.env.nodes:
-            if node is not self.primary:
+            if node is not chosen and node.name in quorum:
+                await node.start_standby()
+        await self.promote(chosen)
+        for node in self.env.nodes:
+            if not node.has_role:
                 await node.start_standby()
 
     async def _agent(self, primary: Node, sync_standby: Node | None) -> None:
@@ -231,7 +265,7 @@ class FaultRun:
         await first.query("create table w (c int, s int, primary key (c, s))")
         for node in others:
             await node.start_standby()
-        await self.env.wait_for_sync_standby(first)
+        await self._wait_for_standby()
         async with anyio.create_task_group() as tasks:
             for number in range(CLIENT_COUNT):
                 tasks.start_soon(self.run_client, number)
@@ -312,10 +346,20 @@ def _break_epoch() -> None:
     FakeStore.apply = apply  # type: ignore[method-assign]
 
 
+def _break_catch_up() -> None:
+    """Make a member of a quorum take over without the WAL of the others. This needs ``--mode quorum``."""
+
+    async def fetch_nothing(*arguments: object) -> bool:
+        return True
+
+    failover_catch_up._fetch_wal = fetch_nothing  # type: ignore[assignment]
+
+
 RULE_VIOLATIONS: dict[str, tuple[Callable[[], None], tuple[str, ...]]] = {
     "store-first": (_break_store_first, ("isolated", "pause")),
     "seen-waiting": (_break_seen_waiting, ("isolated",)),
     "line": (_break_timeline, ("switch", "all")),
+    "catch-up": (_break_catch_up, ("behind",)),
     "epoch": (_break_epoch, ("isolated",)),
 }
 """For each rule, the function that violates it and the faults that expose the violation.
@@ -329,9 +373,13 @@ async def main(options: argparse.Namespace) -> int:
     if options.rule:
         violate, kinds = RULE_VIOLATIONS[options.rule]
         violate()
+    elif options.mode != "synchronous":
+        kinds = (*kinds, "behind", "behind", *(("mode",) * 4 if options.mode == "mixed" else ()))
     lost: list[BaseException] = []
     try:
-        async with create_environment(verbose=True, packaged=True) as env:
+        async with create_environment(options.nodes, verbose=True, packaged=True) as env:
+            if options.mode != "synchronous":
+                env.spec.replication = pb.PostgreSQLSpec.Quorum
             run = FaultRun(env, options.seed, kinds)
             run.targets_checkpointer = options.rule == "seen-waiting"
             await run.run(options.minutes * 60)
@@ -348,5 +396,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser()
     parser.add_argument("--minutes", type=float, default=10)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--mode", choices=["synchronous", "quorum", "mixed"], default="synchronous")
+    parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--break", dest="rule", choices=list(RULE_VIOLATIONS))
     sys.exit(anyio.run(main, parser.parse_args()))

@@ -49,6 +49,12 @@ def test_metric_values_match_status() -> None:
     assert read_metric("hasys_node_cpu_ratio", sample_status()) == {("n1",): 0.125}
 
 
+def test_database_metrics_omit_unknown_values() -> None:
+    assert read_metric("hasys_postgresql_lag_seconds", sample_status()) == {("web", "pg", "n2"): 7.0}
+    assert read_metric("hasys_postgresql_timeline", sample_status()) == {("web", "pg", "n1"): 2.0}
+    assert read_metric("hasys_postgresql_archiver_ok", sample_status()) == {("web", "pg", "n1"): 0.0}
+
+
 def is_known_series(name: str) -> bool:
     metric = BY_NAME.get(name)
     if metric is not None:

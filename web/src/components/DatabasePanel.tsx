@@ -1,0 +1,90 @@
+import type { DatabaseReplicaView, DatabaseView } from '../generated/hasys/v1/api_pb'
+import { useI18n } from '../i18n/format'
+import type { Condition } from '../state/health'
+import { Health } from './Health'
+import classes from './MonitorList.module.css'
+import { Panel } from './Panel'
+
+const CONDITIONS: Record<string, Condition> = {
+  Primary: 'well',
+  InStep: 'well',
+  Following: 'well',
+  Starting: 'moving',
+  Promoting: 'moving',
+  Copying: 'moving',
+  Rewinding: 'moving',
+  Stopped: 'stopped',
+  Crashed: 'failed',
+  Broken: 'failed',
+}
+
+/** Show the replication mode of a PostgreSQL database, and the timeline, lag and archiver of each replica. */
+export function DatabasePanel({ name, database }: { name: string; database: DatabaseView }) {
+  const { t, duration, translateLabel } = useI18n()
+  const nodes = database.synchronousStandbys.join(', ')
+  const commits =
+    database.synchronousStandbys.length > 1
+      ? t('database.waitsForQuorum', { number: database.acknowledgements, nodes })
+      : nodes
+        ? t('database.waitsForStandby', { node: nodes })
+        : database.maxLag
+          ? t('database.maxLag', { lag: duration(database.maxLag) })
+          : t('database.noStandby')
+  return (
+    <Panel title={t('database.title', { name })} flush>
+      <ul className={classes.all}>
+        <li>
+          <div>
+            <b>{t('database.mode', { mode: translateLabel(database.replication) })}</b>
+            <div className="small quiet">{commits}</div>
+          </div>
+        </li>
+        {database.replicas.map((replica) => (
+          <Replica key={replica.node} replica={replica} />
+        ))}
+      </ul>
+    </Panel>
+  )
+}
+
+function Replica({ replica }: { replica: DatabaseReplicaView }) {
+  const { t, bytes, duration, translateLabel } = useI18n()
+  const { details, lag } = replica
+  const facts = [
+    details?.version && `PostgreSQL ${details.version}`,
+    details?.timeline && t('database.timeline', { timeline: details.timeline }),
+    lag &&
+      t('database.lag', { size: bytes(Number(lag.flushBytes)) }) +
+        (lag.time?.seconds ? ` (${duration(lag.time)})` : ''),
+    lag && t('database.replayLag', { size: bytes(Number(lag.replayBytes)) }),
+    replica.canTakeOver && t('database.canTakeOver'),
+  ]
+  return (
+    <li>
+      <div>
+        <b>{replica.node}</b> <span className="quiet small">{facts.filter(Boolean).join(' · ')}</span>
+        <Archiver replica={replica} />
+        {replica.message && <div className="small">{replica.message}</div>}
+      </div>
+      <Health condition={CONDITIONS[replica.state] ?? 'silent'}>{translateLabel(replica.state)}</Health>
+    </li>
+  )
+}
+
+function Archiver({ replica }: { replica: DatabaseReplicaView }) {
+  const { t, time, translateLabel } = useI18n()
+  const archiver = replica.details?.archiver
+  if (!archiver) return null
+  if (archiver.state === 'Off')
+    return replica.state === 'Primary' && <div className="small quiet">{t('database.archiveOff')}</div>
+  const facts = [
+    t('database.archive', { state: translateLabel(archiver.state) }),
+    archiver.lastWal && t('database.archiveLast', { file: archiver.lastWal, time: time(archiver.lastTime) }),
+    archiver.pending && t('database.archivePending', { number: archiver.pending }),
+  ]
+  return (
+    <div className={`small ${archiver.state === 'Working' ? 'quiet' : 'warn'}`}>
+      {facts.filter(Boolean).join(' · ')}
+    </div>
+  )
+}
