@@ -77,6 +77,7 @@ nav:
           - guides/postgresql.md
           - guides/postgresql-replication.md
           - guides/postgresql-backup.md
+          - guides/postgresql-configuration.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md
@@ -213,6 +214,7 @@ nav:
           - development/decisions/0040-no-asynchronous-drbd.md
           - development/decisions/0041-message-codes.md
           - development/decisions/0042-postgresql-replication-modes.md
+          - development/decisions/0043-postgresql-configuration-in-the-wal.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

@@ -12,6 +12,7 @@ spec:
   cluster: 15/main             # The name that pg_lsclusters shows, the same on every node.
   firstCopy: n1                # This node's data is used at the first start and copied to the others.
   alone: GoOn                  # Keep serving with one replica. With Wait, commits wait for a second one.
+  sharedConfig: true           # The standbys follow the primary's configuration files.
 ---
 # The address for writes. It comes up once the database acknowledges commits.
 apiVersion: hasys/v1

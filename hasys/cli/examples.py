@@ -105,6 +105,15 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys postgresql replication db --mode quorum",
         "hasys postgresql replication db --mode asynchronous --max-lag 30s",
     ],
+    "postgresql config show": ["hasys postgresql config show db", "hasys postgresql config show db --overrides"],
+    "postgresql config set": [
+        "hasys postgresql config set db work_mem=64MB max_connections=300",
+        "hasys postgresql config set db --node dr1 shared_buffers=1GB",
+    ],
+    "postgresql config reset": ["hasys postgresql config reset db work_mem"],
+    "postgresql config share": ["hasys postgresql config share db"],
+    "postgresql reload": ["hasys postgresql reload db"],
+    "postgresql restart": ["hasys postgresql restart db", "hasys postgresql restart db --node n2 --force"],
     "directory status": ["hasys directory status"],
     "directory compare": ["hasys directory compare data/data-data"],
     "volume create": [

@@ -589,6 +589,18 @@ _REASONS = (
         "consumer, because it retains WAL.",
     ),
     EventReason(
+        "SettingsChanged", N, "the configuration of {resource} was changed on {node}: {cause}",
+        meaning="The configuration files of a PostgreSQL primary have changed, and its standbys receive them. The "
+        "event names the parameters and files, but no values.",
+    ),
+    EventReason(
+        "SettingsRefused", W, "{resource} on {node} keeps its previous configuration: {cause}",
+        meaning="PostgreSQL on this node could not start with the configuration of the primary. After a failover to "
+        "this node, clients would get its previous settings and access rules.",
+        advice="Install what is missing on this node, or override the parameter there with 'hasys postgresql config "
+        "set --node'. hasys then installs the configuration by itself.",
+    ),
+    EventReason(
         "ForeignStart", W, "{resource} was running on {node} without its group: {cause}",
         meaning="The server of a replicated database, or a systemd service on a Standby, was started outside hasys. "
         "hasys stops a database at once, so that two servers do not accept writes. It restarts a service when the "

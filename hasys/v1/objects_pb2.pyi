@@ -2539,6 +2539,7 @@ class PostgreSQLReplica(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     ARCHIVER_FIELD_NUMBER: _builtins.int
     STANDBYS_FIELD_NUMBER: _builtins.int
+    CONFIG_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
     timeline: _builtins.int
     position: _builtins.int
@@ -2552,6 +2553,8 @@ class PostgreSQLReplica(_message.Message):
         """For the primary: the lag of each standby that has connected to it."""
 
     @_builtins.property
+    def config(self) -> Global___PostgreSQLConfig: ...
+    @_builtins.property
     def backup(self) -> Global___PostgreSQLBackupStatus:
         """Set if the database has `spec.backup`."""
 
@@ -2563,11 +2566,12 @@ class PostgreSQLReplica(_message.Message):
         version: _builtins.str = ...,
         archiver: Global___PostgreSQLArchiver | None = ...,
         standbys: _abc.Mapping[_builtins.str, Global___PostgreSQLLag] | None = ...,
+        config: Global___PostgreSQLConfig | None = ...,
         backup: Global___PostgreSQLBackupStatus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "position", b"position", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "position", b"position", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2721,6 +2725,52 @@ class PostgreSQLBackupSource(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PostgreSQLBackupSource: _TypeAlias = PostgreSQLBackupSource  # noqa: Y015
+
+@_typing.final
+class PostgreSQLConfig(_message.Message):
+    """Holds the state of a PostgreSQL server's configuration."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARED_FIELD_NUMBER: _builtins.int
+    REVISION_FIELD_NUMBER: _builtins.int
+    PENDING_RESTART_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    WARNINGS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    shared: _builtins.bool
+    """The node follows spec.sharedConfig."""
+    revision: _builtins.str
+    """The version of the shared files that the node has. It is random, and only compared."""
+    error: _builtins.str
+    """Why the node's files and the shared configuration differ."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def pending_restart(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The parameters whose configured values need a restart."""
+
+    @_builtins.property
+    def warnings(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The settings that weaken a guarantee."""
+
+    def __init__(
+        self,
+        *,
+        shared: _builtins.bool = ...,
+        revision: _builtins.str = ...,
+        pending_restart: _abc.Iterable[_builtins.str] | None = ...,
+        error: _builtins.str = ...,
+        warnings: _abc.Iterable[_builtins.str] | None = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "error", b"error", "pending_restart", b"pending_restart", "revision", b"revision", "shared", b"shared", "warnings", b"warnings"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLConfig: _TypeAlias = PostgreSQLConfig  # noqa: Y015
 
 @_typing.final
 class PostgreSQLArchiver(_message.Message):
@@ -3131,6 +3181,7 @@ class PostgreSQLSpec(_message.Message):
     RESTART_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
     ON_START_FAILURE_FIELD_NUMBER: _builtins.int
+    SHARED_CONFIG_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
     REPLICATION_FIELD_NUMBER: _builtins.int
     MAX_LAG_FIELD_NUMBER: _builtins.int
@@ -3141,6 +3192,8 @@ class PostgreSQLSpec(_message.Message):
     """The node whose data is used at the first start. Required if several nodes have data."""
     alone: Global___PostgreSQLSpec.Alone.ValueType
     on_start_failure: Global___OnFailure.ValueType
+    shared_config: _builtins.bool
+    """The standbys follow the primary's postgresql.conf, pg_hba.conf, pg_ident.conf and ALTER SYSTEM. Otherwise each node keeps its own."""
     replication: Global___PostgreSQLSpec.Replication.ValueType
     remote_synchronous: Global___PostgreSQLSpec.RemoteSynchronous.ValueType
     """If absent, a new resource gets Never, and an existing one keeps its value."""
@@ -3170,6 +3223,7 @@ class PostgreSQLSpec(_message.Message):
         restart: Global___Restart | None = ...,
         after: _abc.Iterable[_builtins.str] | None = ...,
         on_start_failure: Global___OnFailure.ValueType = ...,
+        shared_config: _builtins.bool = ...,
         backup: Global___PostgreSQLBackup | None = ...,
         replication: Global___PostgreSQLSpec.Replication.ValueType = ...,
         max_lag: _duration_pb2.Duration | None = ...,
@@ -3177,7 +3231,7 @@ class PostgreSQLSpec(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "backup", b"backup", "max_lag", b"max_lag", "remote_synchronous", b"remote_synchronous", "restart", b"restart"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "after", b"after", "alone", b"alone", "backup", b"backup", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "max_lag", b"max_lag", "on_start_failure", b"on_start_failure", "remote_synchronous", b"remote_synchronous", "replication", b"replication", "restart", b"restart"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "after", b"after", "alone", b"alone", "backup", b"backup", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "max_lag", b"max_lag", "on_start_failure", b"on_start_failure", "remote_synchronous", b"remote_synchronous", "replication", b"replication", "restart", b"restart", "shared_config", b"shared_config"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__remote_synchronous: _TypeAlias = _typing.Literal["remote_synchronous"]  # noqa: Y015
     _WhichOneofArgType__remote_synchronous: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous"]  # noqa: Y015

@@ -196,6 +196,7 @@ def _keep_member_settings(obj: pb.Object, stored: pb.Object | None, kept_names: 
     if stored is None:
         return
     if obj.HasField("postgresql"):
+        obj.postgresql.spec.shared_config = stored.postgresql.spec.shared_config
         obj.postgresql.spec.first_copy = stored.postgresql.spec.first_copy
         keep_replication_settings(obj.postgresql.spec, stored.postgresql.spec)
     if stored.postgresql.spec.HasField("backup") and not obj.postgresql.spec.HasField("backup"):

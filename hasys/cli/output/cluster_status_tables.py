@@ -13,6 +13,7 @@ from hasys.api.schema.json_output import (
 )
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
+from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import summarize_database
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
 from hasys.cli.output.printing import (
@@ -242,6 +243,8 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
             Text(node or "-"), Text(""), Text(""), Text(""),
             Text("; ".join(translate(fact) for fact in facts if fact)),
         ]  # fmt: skip
+        for problem in describe_configuration_problems(resource.database):
+            yield [Text("" if i == last else " │"), *[Text("")] * 5, Text(translate(problem), "yellow")]
     for i, monitor in enumerate(group.monitors, start=len(group.resources)):
         branch = "└" if i == last else "├"
         yield [

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from hasys.model.coded_messages import msg
 from hasys.model.database_request import DatabaseRequest
 from hasys.model.errors import Refused
-from hasys.reconciler.replicas import backup_requests
+from hasys.reconciler.replicas import backup_requests, database_config_requests
 from hasys.reconciler.replicas.postgresql import ManagedReplica, PostgresReplicaManager
 
 Handler = Callable[[ManagedReplica, Sequence[str]], Awaitable[str]]
@@ -15,6 +15,10 @@ Handler = Callable[[ManagedReplica, Sequence[str]], Awaitable[str]]
 
 HANDLERS: Mapping[str, Handler] = {
     **backup_requests.HANDLERS,
+    "list-settings": database_config_requests.list_settings,
+    "change-settings": database_config_requests.change_settings,
+    "reload": database_config_requests.reload,
+    "restart": database_config_requests.restart,
 }  # fmt: skip
 """The handler of each action."""
 

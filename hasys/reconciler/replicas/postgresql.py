@@ -173,6 +173,11 @@ class ManagedReplica(ReplicaRecordClient):
         peer = self._get_peer(self.record.primary)
         return peer and replace(peer, is_lost=False, is_sealed=self.record.sealed)
 
+    @property
+    def upstream(self) -> Peer | None:
+        """The primary that this replica follows or would follow."""
+        return self._primary_to_follow()
+
     def _get_peer(self, name: str) -> Peer | None:
         node, local_name = self._context.cache.nodes.get(name), self._context.node
         if node is None or name == local_name:

@@ -85,6 +85,20 @@ def with_managed_blocks(text: str, lines: Sequence[str], trailing: Sequence[str]
     return text.removesuffix("\n") + "\n".join(["", _CLIENTS_BEGIN, *trailing, _CLIENTS_END, ""])
 
 
+def with_blocks_of(previous: str, text: str) -> str:
+    """Return the user's new ``text`` with the marked blocks that the ``previous`` content of the file has."""
+    if _BEGIN not in previous:
+        return text
+    return with_managed_blocks(
+        text, _block_lines(previous, _BEGIN, _END), _block_lines(previous, _CLIENTS_BEGIN, _CLIENTS_END)
+    )
+
+
+def _block_lines(text: str, begin: str, end: str) -> list[str]:
+    block, has_end, _ = text.partition(begin + "\n")[2].partition(end + "\n")
+    return block.splitlines() if has_end else []
+
+
 def without_managed_blocks(text: str) -> str:
     """Return the text as the user wrote it, without the blocks that hasys added."""
     return _strip_block(_strip_block(text, _BEGIN, _END), _CLIENTS_BEGIN, _CLIENTS_END)

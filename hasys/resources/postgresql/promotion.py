@@ -82,6 +82,7 @@ class PrimaryRole:
             await self._replay_all_wal(hosts)
             if is_unproven and not record.acknowledgements:
                 await report_possible_loss(context, record.primary)
+            await context.config_sharing.install_before_promotion(record.primary)
             await self._promote()
         errors: list[Exception] = []  # The first is raised directly, not in an exception group.
         async with anyio.create_task_group() as tasks:

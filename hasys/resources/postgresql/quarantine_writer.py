@@ -6,7 +6,7 @@ does not fit.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -50,6 +50,15 @@ class QuarantineWriter:
             data_directories.ensure_private_dir(location / "files", self.cluster.user)
             for file in files:
                 copy_tree(file, location / "files" / file.name)
+
+    def save_texts(self, path: Path, reason: str, texts: Mapping[str, str]) -> None:
+        """Save the content of configuration files, under their names relative to the directory ``path``."""
+        with self._new_entry(path, reason, sum(map(len, texts.values()))) as location:
+            for name, text in texts.items():
+                file = location / "files" / name
+                for directory in reversed(file.relative_to(location).parents[:-1]):
+                    data_directories.ensure_private_dir(location / directory, self.cluster.user)
+                write_file(file, text, self.cluster.user)
 
     @contextmanager
     def _new_entry(self, path: Path, reason: str, size: int) -> Iterator[Path]:

@@ -133,6 +133,13 @@ async def query_size(cluster: PostgresCluster, peer: Peer, password: str) -> int
     return int(await to_thread.run_sync(_psql, cluster, peer, "hasys", password, sql, SIZE_TIMEOUT_SECONDS))
 
 
+async def query_text(cluster: PostgresCluster, peer: Peer, password: str, sql: str) -> str:
+    """Return the one-line result of ``sql`` on ``peer``. Raise :class:`UpstreamUnavailable` on failure."""
+    return await to_thread.run_sync(
+        _psql, cluster, peer, "hasys", password, sql, QUERY_TIMEOUT_SECONDS, abandon_on_cancel=True
+    )
+
+
 async def compare_extensions_and_collations(
     cluster: PostgresCluster, peer: Peer, password: str, local_json: str
 ) -> str:

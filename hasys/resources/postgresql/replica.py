@@ -15,9 +15,16 @@ from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.errors import HasysError
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.postgresql import control_data, data_directories, rewind_and_clone, unlogged_table_preservation
+from hasys.resources.postgresql import (
+    control_data,
+    data_directories,
+    debian_units,
+    rewind_and_clone,
+    unlogged_table_preservation,
+)
 from hasys.resources.postgresql.backup.primary import manage_backups
 from hasys.resources.postgresql.backup.standby import support_backups
+from hasys.resources.postgresql.configuration.monitor import monitor_configuration
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
@@ -135,6 +142,7 @@ class PostgresReplica:
         side_tasks = [
             partial(support_backups, self._context, store),
             partial(report_replication_metrics, self._context),
+            partial(monitor_configuration, self._context, get_primary),
         ]
         try:
             await self._context.restarter.run(
@@ -178,6 +186,7 @@ class PostgresReplica:
         side_tasks = [
             partial(manage_backups, context, peers),
             partial(report_replication_metrics, context, peers),
+            partial(monitor_configuration, context),
         ]
 
         async def run_role() -> None:
@@ -229,6 +238,7 @@ class PostgresReplica:
         if force or self.is_disk_hung or not server.is_running():
             await server.kill(allow_hung=True)
         else:
+            await self._context.config_sharing.publish_before_stop()
             await server.stop(STOP_TIMEOUT_SECONDS)
         self._context.write_probe.reset()
         self._context.set_state(ReplicaState.STOPPED)
@@ -249,6 +259,8 @@ class PostgresReplica:
             # Do not leave an unknown superuser. A failure must not keep the data from its owner.
             if error := await context.server.run_single_user(f"drop role {ROLE};"):
                 log.warning("cannot drop role %s in %s; drop it manually: %s", ROLE, context.cluster.name, error)
+        await context.config_sharing.remove_state()
+        await context.cluster.threads.run(debian_units.restore, context.cluster)
         await context.cluster.threads.run(context.settings.uninstall)  # Last, because it allows starts again.
         await context.cluster.threads.run(control_data.set_marker, context.cluster, ReplicaMarkerKind.NONE)
 

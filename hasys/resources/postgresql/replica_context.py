@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from hasys.resources.postgresql.backup.state import BackupState
+from hasys.resources.postgresql.configuration.sharing import ConfigSharing
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -44,6 +45,10 @@ class ReplicaContext:
     @cached_property
     def restarter(self) -> PlannedRestarter:
         return PlannedRestarter(self)
+
+    @cached_property
+    def config_sharing(self) -> ConfigSharing:
+        return ConfigSharing(self)
 
     def set_state(self, state: ReplicaState, message: str = "", **fields: object) -> None:
         """Update the status, and call ``on_change`` if a reported field has changed.

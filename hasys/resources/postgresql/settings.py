@@ -15,8 +15,9 @@ import pwd
 import re
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING
@@ -28,6 +29,7 @@ from hasys.resources.postgresql import wal_retention
 from hasys.resources.postgresql.atomic_file_io import (
     read_file,
     rewrite_keeping_permissions,
+    with_blocks_of,
     with_managed_blocks,
     without_managed_blocks,
     write_file,
@@ -71,6 +73,8 @@ A primary ignores them, but a server that starts as a standby would stop there.
 _FORMER_STANDBY = ("primary_slot_name", "archive_cleanup_command", "recovery_end_command")
 """Settings that remain from a server's time as a standby. A primary ignores them, but hasys starts every server as a
 standby, where they would name a missing slot, delete the WAL archive, or run at each promotion."""
+_ALWAYS_FORCED = ("synchronous_standby_names", "primary_conninfo", "restore_command", *_RECOVERY_TARGETS)
+"""Settings that must not reach postgresql.auto.conf, even before the persistent file exists."""
 NO_TRIGGER_FILE_VERSION = 16
 """The first PostgreSQL version without promote_trigger_file."""
 _SPEC_MARKER = "# Required by the spec of the resource:\n"
@@ -99,6 +103,8 @@ class ManagedConfig:
     node: str = ""
     peer_hosts: Callable[[], Sequence[str]] = tuple
     """A function that returns the hosts of the other replicas. A standby admits them for a failover in quorum mode."""
+    _edit_lock: threading.RLock = field(default_factory=threading.RLock, repr=False, compare=False)
+    """Serializes the edits of the user's files, which the role and the sharing of the configuration both make."""
 
     @property
     def node_file(self) -> Path:
@@ -201,6 +207,19 @@ class ManagedConfig:
         managed = set(re.findall(r"^(\w+) = ", f"{read_file(self.persistent_file)}{self.read_runtime_file()}", re.M))
         altered = (line.partition("=")[0].strip() for line in read_file(self._auto_conf).splitlines())
         return [name for name in altered if name in managed and name not in _NO_LONGER_FORCED]
+
+    def forced_names(self, *, in_any_role: bool = False) -> set[str]:
+        """Return the settings for which hasys accepts no value of the user.
+
+        With ``in_any_role``, add those that it may remove from postgresql.auto.conf in certain states only.
+        """
+        text = self._read_base_settings() + (self.read_runtime_file() if in_any_role else "")
+        names = {*re.findall(r"^(\w+) = ", text, re.M), *_ALWAYS_FORCED}
+        return names - {*_NO_LONGER_FORCED, *CONDITIONAL_SETTINGS, *_TLS_SETTINGS} | self._required_values().keys()
+
+    def read_managed_settings(self) -> tuple[str, str]:
+        """Return the text of the settings that override the user's files, and that of hasys's defaults."""
+        return read_file(self.persistent_file) + self.read_runtime_file(), read_file(self._defaults_file)
 
     @property
     def _auto_conf(self) -> Path:
@@ -342,9 +361,10 @@ class ManagedConfig:
             (self.cluster.hba, local_rules + host_rules, clients),
             (self.cluster.ident, ident_maps, []),
         ):
-            if (after := with_managed_blocks(before := read_file(file), lines, trailing)) != before:
-                self._rewrite_user_file(file, after)
-                changed = True
+            with self._edit_lock:
+                if (after := with_managed_blocks(before := read_file(file), lines, trailing)) != before:
+                    self._rewrite_user_file(file, after)
+                    changed = True
         return changed
 
     def disable_autostart(self) -> None:
@@ -358,6 +378,8 @@ class ManagedConfig:
         start, config = self.cluster.config.parent / "start.conf", self.cluster.config
         if self._include_line in (text := read_file(config)):
             self._rewrite_user_file(config, text.replace(self._include_line, ""))
+        if self.node_file.exists() and self.node_file.name not in (text := read_file(config)):
+            self._rewrite_user_file(config, f"{text.rstrip()}\ninclude_if_exists = '{self.node_file.name}'\n")
         for file in (self.cluster.hba, self.cluster.ident):
             if file.exists():
                 self._rewrite_user_file(file, without_managed_blocks(read_file(file)))
@@ -387,7 +409,12 @@ class ManagedConfig:
         Debian's conf.d suffices if nothing follows it in the user's file. Otherwise an include line is appended to that
         file.
         """
-        text = read_file(self.cluster.config)
+        with self._edit_lock:
+            if (after := self._with_include_last(before := read_file(self.cluster.config))) != before:
+                self._rewrite_user_file(self.cluster.config, after)
+        return after != before
+
+    def _with_include_last(self, text: str) -> str:
         directives = [line for line in text.splitlines() if line.partition("#")[0].strip()]
         conf_d_is_last = (
             self.cluster.is_debian_layout
@@ -396,11 +423,23 @@ class ManagedConfig:
             and not self._has_later_conf_d_file()
         )
         if text.endswith(self._include_line) or conf_d_is_last:
-            return False
-        self._rewrite_user_file(
-            self.cluster.config, text.replace(self._include_line, "").rstrip("\n") + "\n" + self._include_line
-        )
-        return True
+            return text
+        return text.replace(self._include_line, "").rstrip("\n") + "\n" + self._include_line
+
+    def without_managed_lines(self, text: str) -> str:
+        """Return the text of one of the user's files without what hasys has added."""
+        return without_managed_blocks(text).replace(self._include_line, "")
+
+    def replace_user_text(self, file: Path, text: str) -> None:
+        """Replace what the user has written in a file, and keep what hasys has added. Raise ``OSError`` on failure."""
+        with self._edit_lock:
+            before = read_file(file)
+            if file in (self.cluster.hba, self.cluster.ident):
+                text = with_blocks_of(before, text)
+            elif file == self.cluster.config and self.persistent_file.exists():
+                text = self._with_include_last(text)
+            if text != before:
+                self._rewrite_user_file(file, text)
 
     def _has_later_conf_d_file(self) -> bool:
         """Return whether PostgreSQL reads another file in conf.d after ours."""

@@ -205,6 +205,7 @@ class StandbyRole:
             self._shares_history_with_primary, control, marker, peer, primary
         ):
             control = None
+        await context.config_sharing.receive_from(peer)
         method = RejoinMethod.CLONE if self._wal_removed else choose_rejoin_method(control, marker, primary)
         if self._rebuilt:
             await self._resume_streaming(peer, primary, marker)
@@ -368,6 +369,7 @@ class StandbyRole:
                 ),
             )
         self._wal_removed, self._rebuilt = False, True
+        await context.config_sharing.receive_from(peer, after_clone=True)
         await self._start_standby_server(peer)
 
     async def _start_standby_server(self, peer: Peer) -> None:

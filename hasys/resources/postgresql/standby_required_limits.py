@@ -22,6 +22,7 @@ _CONTROL_FIELDS = {
     "max_locks_per_transaction": "max_locks_per_xact setting",
 }
 """The name of each setting in the output of ``pg_controldata``."""
+LIMITS = tuple(_CONTROL_FIELDS)
 
 
 def required_limits(cluster: PostgresCluster) -> dict[str, int]:

@@ -27,7 +27,8 @@ spec:
   cluster: {cluster}
   firstCopy: {first}                  # source of the initial sync to all other nodes
   alone: {alone}                    # with one replica left: GoOn keeps committing, Wait blocks commits
-  clients: [{networks}]   # allowed with TLS and a password; add others to pg_hba.conf on every node
+  clients: [{networks}]   # allowed with TLS and a password; add others to pg_hba.conf
+  sharedConfig: true             # the standbys follow the primary's configuration files
 ---
 apiVersion: hasys/v1
 kind: VirtualIP

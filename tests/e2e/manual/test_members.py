@@ -28,7 +28,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 SCREEN = "/root/screen"
 PSQL = "cd /; runuser -u postgres -- psql -Atc"
-HBA = "/etc/postgresql/15/main/pg_hba.conf"
+ENVIRONMENT = "/etc/postgresql/15/main/environment"
+"""A file of PostgreSQL that the servers do not share."""
 NOTES_UNIT = """\
 [Service]
 StateDirectory=notes
@@ -137,7 +138,7 @@ def test_servers_with_databases_are_replaced_while_working_and_after_a_failure(s
 
     # The new server first lacks PostgreSQL, and then has another configuration.
     boot("n4")
-    servers["n4"].run(f"echo 'host all all 0.0.0.0/0 reject' >>{HBA} && mv /etc/postgresql /etc/postgresql.off")
+    servers["n4"].run(f"echo PGTZ=Japan >>{ENVIRONMENT} && mv /etc/postgresql /etc/postgresql.off")
     command = "hasys member replace n1 n4 --address 192.0.2.15"
     run(servers, "n4", join_command(run(servers, "n2", f"{command} --timeout 1s", status=4), "n4"))
     assert "install postgresql-15" in refusal(servers, "n2", command)
@@ -145,7 +146,7 @@ def test_servers_with_databases_are_replaced_while_working_and_after_a_failure(s
     servers["n4"].run("systemctl is-active mariadb && mv /etc/postgresql.off /etc/postgresql")
     assert "db may not work on n4" in " ".join(run(servers, "n2", f"{command} --timeout 20s", status=4).split())
     assert {group["active"] for group in servers.status("n2")["groups"]} == {"n1"}
-    servers["n4"].run(f"sed -i /reject$/d {HBA}")
+    servers["n4"].run(f"sed -i /^PGTZ/d {ENVIRONMENT}")
     assert "replaced n1 with n4" in run(servers, "n2", command)
 
     # Nothing keeps WAL for the old server, or admits it.

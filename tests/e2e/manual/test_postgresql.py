@@ -46,7 +46,7 @@ def test_postgresql(servers: Servers, page: Reader, method: str) -> None:
     n1.run(f"{LOCAL_PSQL} shop -c 'set role app' -c \"create table orders as select 'keyboard' as item\"")
 
     page.run_through("n2# apt install")
-    _configure(servers, "n2")
+    n2.run(f"install -d -o postgres {ARCHIVE}")
     install_module = next(step.text for step in page.remaining if "hasys module install" in step.label)
     if method == "module":
         page.skip("hasys new postgresql", "the page offers it as an alternative")

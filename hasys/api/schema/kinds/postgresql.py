@@ -29,6 +29,9 @@ def _check_spec(database: pb.PostgreSQL) -> Iterator[Problem]:
 
 
 def _required_cluster_level(database: pb.PostgreSQL) -> tuple[str, int] | None:
+    if database.spec.shared_config:
+        feature = msg("feature.postgresql_shared_config", "a shared PostgreSQL configuration")
+        return feature, cluster_level.POSTGRESQL_OPERATIONS
     if database.spec.HasField("backup"):
         return msg("feature.postgresql_backup", "a PostgreSQL backup"), cluster_level.POSTGRESQL_OPERATIONS
     if has_replication_settings(database.spec):

@@ -10,6 +10,9 @@ SUBCOMMANDS = (
     "backup",
     "status",
     "replication",
+    "config",
+    "reload",
+    "restart",
 )  # fmt: skip
 """The modules of this package that define a command of the same name."""
 

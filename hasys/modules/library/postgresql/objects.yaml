@@ -11,7 +11,8 @@ spec:
   cluster: <cluster>
   firstCopy: <here>                  # This node's data is copied to every other node.
   alone: <alone>
-  clients: [<clients>]               # Allowed with TLS and a password. Add others to pg_hba.conf on every node.
+  clients: [<clients>]               # Allowed with TLS and a password. Add others to pg_hba.conf.
+  sharedConfig: true                 # The standbys follow the primary's configuration files.
 ---
 # The address for writes. It comes up once the database acknowledges commits.
 when: {data: copies}

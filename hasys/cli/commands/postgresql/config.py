@@ -1,0 +1,156 @@
+"""The ``hasys postgresql config`` commands."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import click
+
+from hasys.api.schema.prose_fields import get_prose
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.name_completion import GROUP, NODE
+from hasys.cli.output.database_config import describe_configuration
+from hasys.cli.output.printing import output_option, print_json, print_message, print_table
+from hasys.cli.output_translation import echo, translate
+from hasys.model.coded_messages import msg
+from hasys.model.postgresql_settings import Setting, SettingSource
+from hasys.workflows.postgresql_settings import Servers, change_settings, list_settings, set_sharing
+
+_node_option = click.option("--node", type=NODE, default="", help="Change the value of this server only.")
+
+
+@click.group()
+def config() -> None:
+    """Show and change the parameters of all servers of a database (administrators only)."""
+
+
+@config.command()
+@click.argument("name", type=GROUP, metavar="GROUP")
+@click.option("--node", type=NODE, default="", help="The server to show. Default: the primary.")
+@click.option("--overrides", is_flag=True, help="Show only the parameters that hasys overrides, and why.")
+@output_option("table", "json")
+@context_option
+def show(name: str, node: str, overrides: bool, output: str) -> None:
+    """Show the configured parameters and their sources, pending restarts, and unsafe settings.
+
+    Values that may contain a secret, such as archive_command, are hidden.
+    """
+
+    async def fetch(cluster: ClusterClient) -> tuple[Servers, str, list[Setting]]:
+        servers = await Servers.find(cluster, name)
+        target = servers.select(node)[0]
+        return servers, target, await list_settings(servers, target)
+
+    servers, shown_node, settings = run_with_client(fetch)
+    settings = [setting for setting in settings if not overrides or setting.source is SettingSource.HASYS]
+    if output == "json":
+        print_json(_to_json(servers, shown_node, settings))
+    elif overrides:
+        print_table(("NAME", "VALUE", "REASON"), [(s.name, s.value or "''", translate(s.reason)) for s in settings])
+    else:
+        rows = [(s.name, s.value or "''", s.source.value, "-" if s.running is None else s.running) for s in settings]
+        print_table(("NAME", "VALUE", "SOURCE", "UNTIL RESTART"), rows)
+        for line in describe_configuration(servers.view):
+            print_message(line)
+
+
+def _to_json(servers: Servers, node: str, settings: Sequence[Setting]) -> dict[str, Any]:
+    reports = {replica.node: replica.details.config for replica in servers.view.replicas}
+    return {
+        "node": node,
+        "shared": servers.database.resource.spec.shared_config,
+        "settings": [
+            {"name": s.name, "value": s.value, "source": s.source.value, "untilRestart": s.running, "reason": s.reason}
+            for s in settings
+        ],
+        "servers": [
+            {
+                "node": name,
+                "revision": report.revision,
+                "pendingRestart": list(report.pending_restart),
+                "error": report.error,
+                "warnings": get_prose(report, "warnings"),
+            }
+            for name, report in reports.items()
+        ],
+    }
+
+
+@config.command("set")
+@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("assignments", nargs=-1, required=True, metavar="NAME=VALUE...")
+@_node_option
+@context_option
+def set_values(name: str, assignments: Sequence[str], node: str) -> None:
+    """Set parameters on all servers, and reload them.
+
+    Nothing changes unless PostgreSQL accepts all values. The values appear in the history of the cluster, so set a
+    secret with ALTER SYSTEM instead.
+    """
+    changes: dict[str, str | None] = {}
+    for assignment in assignments:
+        key, separator, value = assignment.partition("=")
+        if not (key.strip() and separator):
+            problem = msg("cli_postgresql.not_assignment", "{text!r} is not NAME=VALUE", text=assignment)
+            raise click.UsageError(translate(problem, err=True))
+        changes[key.strip().lower()] = value
+    _change(name, changes, node)
+
+
+@config.command()
+@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("parameters", nargs=-1, required=True, metavar="NAME...")
+@_node_option
+@context_option
+def reset(name: str, parameters: Sequence[str], node: str) -> None:
+    """Undo 'config set' or ALTER SYSTEM for these parameters, and reload the servers.
+
+    The value in postgresql.conf, or else the default, applies again.
+    """
+    if assignment := next((parameter for parameter in parameters if "=" in parameter), None):
+        problem = msg("postgresql_config.invalid_name", "{name!r} is not the name of a parameter", name=assignment)
+        raise click.UsageError(translate(problem, err=True))
+    _change(name, dict.fromkeys(parameter.lower() for parameter in parameters), node)
+
+
+def _change(name: str, changes: Mapping[str, str | None], node: str) -> None:
+    async def change(cluster: ClusterClient) -> None:
+        await change_settings(await Servers.find(cluster, name), changes, node, echo)
+
+    run_with_client(change)
+
+
+@config.command()
+@click.argument("name", type=GROUP, metavar="GROUP")
+@click.option("--off", is_flag=True, help="Stop sharing. Each server keeps the files that it has.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@context_option
+def share(name: str, off: bool, yes: bool) -> None:
+    """Make the standbys follow the primary's postgresql.conf, pg_hba.conf, pg_ident.conf and ALTER SYSTEM.
+
+    A standby's files that differ go to its quarantine. New groups share their configuration from the start.
+    """
+    servers = run_with_client(lambda cluster: Servers.find(cluster, name))
+    if not (off or yes or servers.database.resource.spec.shared_config):
+        question = msg(
+            "cli_postgresql.confirm_share",
+            "Replace the configuration of each standby with that of {node}? Files that differ go to the quarantine.",
+            node=servers.select("")[0],
+        )
+        click.confirm(translate(question, err=True), abort=True, err=True)
+
+    async def apply(cluster: ClusterClient) -> None:
+        await set_sharing(cluster, name, is_shared=not off)
+
+    run_with_client(apply)
+    echo(
+        msg("cli_postgresql.unshared", "each server of {group} now keeps its own configuration", group=servers.group)
+        if off
+        else msg(
+            "cli_postgresql.shared",
+            "the standbys of {group} now follow the configuration of the primary",
+            group=servers.group,
+        )
+    )

@@ -1,0 +1,28 @@
+"""The ``hasys postgresql reload`` command."""
+
+from __future__ import annotations
+
+import click
+
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.name_completion import GROUP, NODE
+from hasys.cli.output_translation import echo
+from hasys.workflows.postgresql_settings import Servers, reload_servers
+
+
+@click.command()
+@click.argument("name", type=GROUP, metavar="GROUP")
+@click.option("--node", type=NODE, default="", help="Reload this server only.")
+@context_option
+def reload(name: str, node: str) -> None:
+    """Check and reload the configuration files on all servers (administrators only).
+
+    The command names the parameters that need a restart. It fails, and reloads no server, if the files of the primary
+    have an error.
+    """
+
+    async def run(cluster: ClusterClient) -> None:
+        await reload_servers(await Servers.find(cluster, name), node, echo)
+
+    run_with_client(run)

@@ -1,0 +1,46 @@
+"""The ``hasys postgresql restart`` command."""
+
+from __future__ import annotations
+
+import click
+
+from hasys.cli.cluster_connection import DurationParam, run_with_client
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.name_completion import GROUP, NODE
+from hasys.cli.output_translation import echo, translate
+from hasys.model.coded_messages import msg
+from hasys.workflows.postgresql_restart import restart_pending
+from hasys.workflows.postgresql_settings import Servers
+
+
+@click.command()
+@click.argument("name", type=GROUP, metavar="GROUP")
+@click.option("--node", type=NODE, default="", help="Restart this server only.")
+@click.option("--force", is_flag=True, help="Restart even if no parameter needs it.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--timeout", type=DurationParam(), default="10m", show_default=True, metavar="DURATION",
+              help="How long to wait for each server, at most 1h.")  # fmt: skip
+@context_option
+def restart(name: str, node: str, force: bool, yes: bool, timeout: float) -> None:
+    """Restart the servers that have a pending restart, one at a time (administrators only).
+
+    The standbys are restarted first, and the primary then restarts on its own node. If a limit such as max_connections
+    was lowered, the standbys follow the primary. The command stops at the first server that does not start. After an
+    interruption, run it again.
+    """
+    servers = run_with_client(lambda cluster: Servers.find(cluster, name))
+    if servers.primary in servers.select(node) and not yes:
+        question = msg(
+            "cli_postgresql.confirm_restart",
+            "A restart of the primary on {node} ends all client sessions. Continue?",
+            node=servers.primary,
+        )
+        click.confirm(translate(question, err=True), abort=True, err=True)
+    nodes = run_with_client(
+        lambda cluster: restart_pending(cluster, name, echo, node=node, force=force, timeout=timeout)
+    )
+    echo(
+        msg("cli_postgresql.restarted", "restarted PostgreSQL on {nodes}", nodes=", ".join(sorted(set(nodes))))
+        if nodes
+        else msg("cli_postgresql.nothing_pending", "no restart is pending; add --force to restart anyway")
+    )

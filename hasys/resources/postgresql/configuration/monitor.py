@@ -1,0 +1,106 @@
+"""The periodic task that shares a replica's configuration, and reports pending restarts, errors and warnings."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from subprocess import SubprocessError
+from typing import NoReturn
+
+import anyio
+
+from hasys.api.schema.prose_fields import set_prose
+from hasys.model.coded_messages import msg
+from hasys.resources.postgresql import debian_units
+from hasys.resources.postgresql.configuration import unsafe_settings, validation
+from hasys.resources.postgresql.configuration.local_files import Snapshot
+from hasys.resources.postgresql.configuration.pending_restarts import find_pending_restart
+from hasys.resources.postgresql.interfaces import Peer, ReplicaState
+from hasys.resources.postgresql.planned_restart import SERVING_STATES
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
+from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+POLL_SECONDS = 1.0
+"""The interval between checks for changed files. A change within this time before a power loss is not published."""
+REPORT_SECONDS = 5.0
+"""The interval between checks of the server's settings while no file changes."""
+_PART = "config"
+_ACTIVE_STATES = (*SERVING_STATES, ReplicaState.PROMOTING)
+"""A primary whose commits wait for its first standby is still promoting, and that standby needs the configuration."""
+
+
+async def monitor_configuration(
+    context: ReplicaContext, get_primary: Callable[[], Peer | None] | None = None
+) -> NoReturn:
+    """Run until cancelled. ``get_primary`` is given on a standby only."""
+    sharing, session = context.config_sharing, Session(context.cluster)
+    reported: tuple[Snapshot, str, str] | None = None
+    report_at, has_redirected_units = 0.0, False
+    try:
+        while True:
+            await anyio.sleep(POLL_SECONDS)
+            if context.status.state not in _ACTIVE_STATES:
+                session.close()
+                context.details.set(_PART, _to_details(context, pb.PostgreSQLConfig(), ()))
+                reported = None
+                continue
+            with suppress(QueryFailed):  # The role reports why the server does not answer.
+                if get_primary is not None:
+                    await sharing.receive(session, get_primary())
+                elif context.status.state is ReplicaState.PRIMARY or not await is_standby(session):
+                    await sharing.publish(session)
+                current = await sharing.read_files(), sharing.revision, sharing.error
+                if current != reported or anyio.current_time() >= report_at:
+                    await report_configuration(context, session)
+                    reported, report_at = current, anyio.current_time() + REPORT_SECONDS
+            if not has_redirected_units:
+                await _redirect_units(context)
+                has_redirected_units = True
+    finally:
+        session.close()
+
+
+async def _redirect_units(context: ReplicaContext) -> None:
+    names = context.quarantine_writer.group, context.quarantine_writer.resource, context.node
+    try:
+        await DiskThreadPool().run(debian_units.redirect, context.cluster, *names)
+    except (OSError, SubprocessError) as e:
+        log.warning("cannot make 'systemctl reload postgresql' act on %s: %s", context.cluster.name, e)
+
+
+async def is_standby(session: Session) -> bool:
+    return bool(await session.query_value("select pg_is_in_recovery()"))
+
+
+async def report_configuration(context: ReplicaContext, session: Session) -> None:
+    """Update the replica's details from the running server. Raise ``QueryFailed`` or ``OSError`` on failure."""
+    sharing = context.config_sharing
+    snapshot = await sharing.read_files()
+    config = pb.PostgreSQLConfig(pending_restart=(await find_pending_restart(session)).names)
+    is_primary = context.status.state is ReplicaState.PRIMARY
+    roles = [row[0] for row in await session.query(unsafe_settings.ROLE_SETTINGS_QUERY)] if is_primary else []
+    warnings = list(unsafe_settings.find_warnings(snapshot.values, roles))
+    if not (is_primary and sharing.is_enabled):  # Otherwise the check before each publication reports them.
+        warnings += (await validation.find_rule_errors(session, context.cluster.version)).values()
+    elif snapshot.file_set.external:
+        warnings.append(
+            msg(
+                "postgresql_config.external_include",
+                "{path} is outside {directory}, so it is not copied to the standbys",
+                path=snapshot.file_set.external[0],
+                directory=context.cluster.config.parent,
+            )
+        )
+    context.details.set(_PART, _to_details(context, config, warnings))
+
+
+def _to_details(context: ReplicaContext, config: pb.PostgreSQLConfig, warnings: Sequence[str]) -> pb.PostgreSQLReplica:
+    sharing = context.config_sharing
+    config.shared, config.revision = sharing.is_enabled, sharing.revision
+    set_prose(config, error=sharing.error, warnings=warnings)
+    return pb.PostgreSQLReplica(config=config)

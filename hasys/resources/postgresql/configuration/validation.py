@@ -1,0 +1,109 @@
+"""Check whether a server on this node could start with a configuration."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from hasys.model.coded_messages import msg, program_output
+from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.configuration.file_set import FileKind
+from hasys.resources.postgresql.configuration.syntax import join_lines, last_values
+from hasys.resources.postgresql.local_instance_discovery import (
+    SETTING_TIMEOUT_SECONDS,
+    PostgresCluster,
+    setpriv_prefix,
+)
+from hasys.resources.postgresql.settings import ManagedConfig
+from hasys.resources.postgresql.sql_session import Session
+
+_LIBRARY_SETTINGS = ("shared_preload_libraries", "session_preload_libraries", "archive_library")
+_FILE_SETTINGS = ("ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file")
+"""The shared settings that name a file without which the server does not start."""
+_LIBRARY_DIRECTORIES = ("lib", "lib/postgresql", "lib64/pgsql", "lib64", "lib/pgsql")
+"""The places of ``$libdir``, relative to the parent of the program directory."""
+_LIST_ITEM = re.compile(r'"[^"]*"|[^\s,][^,]*')
+"""An element of a list. ``ALTER SYSTEM`` turns a list in single quotes into one element, which is a common mistake."""
+_LOG_MESSAGE = re.compile(r"\b(?:LOG|FATAL):\s+(.*)")
+_RULE_VIEWS = {FileKind.HBA: ("pg_hba_file_rules", 13), FileKind.IDENT: ("pg_ident_file_mappings", 15)}
+"""The view that shows the errors in each kind of access file, and the first supported version that has it."""
+
+
+def find_settings_error(settings: ManagedConfig, lines: Sequence[str]) -> str:
+    """Return why the server could not start with these lines as its configuration, or "". The call blocks.
+
+    Raise ``OSError`` or ``SubprocessError`` if the check cannot be made.
+    """
+    return _parse_with_server(settings, lines) or _find_missing_file(settings.cluster, last_values(lines))
+
+
+def _parse_with_server(settings: ManagedConfig, lines: Sequence[str]) -> str:
+    cluster, directory = settings.cluster, settings.runtime_file.parent
+    file = settings.runtime_file.with_suffix(f".check-{os.urandom(4).hex()}")
+    directory.mkdir(mode=0o711, parents=True, exist_ok=True)
+    write_file(file, join_lines(lines), cluster.user, durable=False)
+    # With another data directory, the server does not also read the present postgresql.auto.conf.
+    options = ["-c", f"config_file={file}", "-c", f"data_directory={directory}", "-c", "lc_messages=C"]
+    try:
+        result = subprocess.run(
+            [*setpriv_prefix(cluster.user), cluster.program("postgres"), "-C", "port", "-D", directory, *options],
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=SETTING_TIMEOUT_SECONDS,
+            cwd="/",
+            env={"LC_ALL": "C", "PATH": "/usr/bin:/bin"},
+        )
+    finally:
+        file.unlink(missing_ok=True)
+    if result.returncode == 0:
+        return ""
+    messages = [text for text in _LOG_MESSAGE.findall(result.stderr) if not text.startswith("skipping missing")]
+    error = messages[0] if messages else result.stderr.strip()[-200:] or f"exit status {result.returncode}"
+    return program_output(re.sub(rf' in file "{re.escape(str(file))}" line \d+', "", error))
+
+
+def _find_missing_file(cluster: PostgresCluster, values: Mapping[str, str]) -> str:
+    for name in _FILE_SETTINGS:
+        if values.get(name) and not (cluster.data / values[name]).exists():
+            return msg(
+                "postgresql_config.file_missing", "{name} names {path}, which is missing", name=name, path=values[name]
+            )
+    candidates = (cluster.bin_dir.parent / name for name in _LIBRARY_DIRECTORIES)
+    directory = next((path for path in candidates if (path / "plpgsql.so").exists()), None)
+    if directory is None:
+        return ""
+    for name in _LIBRARY_SETTINGS:
+        for library in (item.strip().strip('"') for item in _LIST_ITEM.findall(values.get(name, ""))):
+            search_path = [""] if "/" in library else values.get("dynamic_library_path", "$libdir").split(":")
+            paths = (os.path.join(item, library).replace("$libdir", str(directory)) for item in search_path)
+            if not any(Path(cluster.data, path + suffix).is_file() for path in paths for suffix in ("", ".so")):
+                return msg(
+                    "postgresql_config.library_missing",
+                    "{name} needs the library {library}, which is not installed",
+                    name=name,
+                    library=library,
+                )
+    return ""
+
+
+async def find_rule_errors(session: Session, version: int) -> dict[FileKind, str]:
+    """Return the first error in pg_hba.conf and in pg_ident.conf as they are on disk. Raise ``QueryFailed``.
+
+    PostgreSQL's own message is left out, because it may quote a part of a password.
+    """
+    errors = {}
+    for kind, (view, first_version) in _RULE_VIEWS.items():
+        query = f"select line_number from {view} where error is not null limit 1"  # noqa: S608  # A constant.
+        if version >= first_version and (rows := await session.query(query)):
+            errors[kind] = msg(
+                "postgresql_config.rule_error",
+                "pg_{kind}.conf has an error in line {line}, which 'select * from {view}' shows",
+                kind=kind.value,
+                line=rows[0][0],
+                view=view,
+            )
+    return errors

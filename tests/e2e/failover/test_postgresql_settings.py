@@ -1,0 +1,57 @@
+"""Test that the settings of a PostgreSQL reach every server, apply in a safe order, and survive a failover."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from hasys.lab import database
+from hasys.lab.shell import until
+from tests.support.lab.environment import VIP
+from tests.support.lab.instrumented import Cluster, Lab
+
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(360),
+    pytest.mark.skipif(not database.version(), reason="needs PostgreSQL"),
+]
+SHOW = "select current_setting('max_connections'), current_setting('max_worker_processes'), current_setting('work_mem')"
+
+
+def pending_restarts(cluster: Cluster) -> dict[str, list[str]]:
+    replicas = json.loads(cluster.hasys("postgresql", "status", "db", "-o", "json"))[0]["replicas"]
+    return {replica["node"]: replica["details"].get("config", {}).get("pendingRestart", []) for replica in replicas}
+
+
+def test_one_limit_is_lowered_and_another_raised_and_both_survive_a_failover(lab: Lab) -> None:
+    cluster = Cluster(lab, profile="wan")
+    cluster.start()
+    lab.record.data.chmod(0o711)  # The database user must reach its data directory.
+    for name in cluster.nodes:
+        database.install(cluster.machine(name), starts=name == "n1")
+    cluster.wait_ready(90)
+    n1, manifest = cluster.machine("n1"), lab.record.data / "db.yaml"
+    new = cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
+    n1.run("env", f"HOME={n1.disk}", *new)
+    cluster.apply(manifest.read_text())
+    cluster.wait_redundant("db", timeout=90)
+    rows = database.Writer(lab, VIP, n1.disk / ".pgpass")
+
+    rows.ask("alter system set work_mem = '64MB'")
+    cluster.hasys("postgresql", "config", "set", "db", "max_connections=60", "max_worker_processes=12", timeout=90)
+    expected = {node: ["max_connections", "max_worker_processes"] for node in cluster.nodes}
+    until(lambda: pending_restarts(cluster) == expected, 30, "the pending restarts to be reported")
+    assert "max_connections" in cluster.hasys("status", "db")
+
+    lines = cluster.hasys("postgresql", "restart", "db", "--yes", timeout=180).splitlines()
+    assert [line.split()[-1] for line in lines[:3]] == ["n2", "n1", "n2"]
+    assert rows.ask(SHOW).strip() == "60|12|64MB"
+    until(lambda: not any(pending_restarts(cluster).values()), 30, "no restart to be pending")
+    assert "ResourceRestarted" not in cluster.hasys("events", "db")
+
+    cluster.wait_redundant("db", timeout=90)
+    lab.power_off("n1")
+    cluster.wait_running("db", "n2", 90)
+    assert rows.ask(SHOW).strip() == "60|12|64MB"
+    assert rows.lost() == 0
