@@ -4,7 +4,7 @@ BIN    := $(VENV)/bin
 # Every Debian package that `make test` needs. The suites of `make test-all` install their own.
 APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount util-linux nftables libnftables1 iproute2 \
 	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
-	pgbackrest \
+	pgbackrest pgbouncer \
 	bind9-dnsutils etcd-server etcd-client fence-agents
 POSTGRESQL_VERSIONS := 13 14 15 16 17 18
 STAMP  := $(VENV)/.installed
@@ -167,9 +167,9 @@ kills: $(STAMP)  ## suite: killing real stores must lose no acknowledged write (
 directories: $(STAMP)  ## suite: random faults of replicated directory workers (root, long); ARGS="--minutes 10 --seed 1 --nodes 3"
 	@$(BIN)/python -m tests.integration.directories.kernel.random $(ARGS)
 
-databases: $(STAMP)  ## suite: failovers and switchovers of real databases while a client writes (root, long); TIMES=20 MINUTES=60 SEED=1
+databases: $(STAMP)  ## suite: failovers and switchovers of real databases while a client writes (root, long); TIMES=20 MINUTES=60 SEED=1 SWITCHOVERS=500
 	@sh tools/debian.sh mariadb-server
-	@HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases
+	@HASYS_SWITCHOVERS=$(or $(SWITCHOVERS),500) HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases
 
 shares: $(STAMP)  ## suite: NFS and Samba clients while their share moves to another node (root)
 	@sh tools/debian.sh samba smbclient nfs-ganesha nfs-ganesha-vfs rpcbind libnfs13

@@ -78,6 +78,7 @@ nav:
           - guides/postgresql-replication.md
           - guides/postgresql-backup.md
           - guides/postgresql-configuration.md
+          - guides/postgresql-pooler.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md

@@ -36,3 +36,20 @@ apiVersion: hasys/v1
 kind: Monitor
 metadata: {name: ledger-read-copy, group: ledger-read}
 spec: {copy: {group: ledger, database: ledger-db, maxLag: 10s}, on: All, action: Prefer, interval: 1s}
+---
+# An address whose clients stay connected while the database moves. It needs the package pgbouncer on both nodes, and a
+# group of its own, so that it does not move with the database.
+apiVersion: hasys/v1
+kind: Group
+metadata: {name: ledger-pooler}
+spec: {nodes: [{name: n1, priority: 100}, {name: n2, priority: 50}], needs: [ledger]}
+---
+apiVersion: hasys/v1
+kind: VirtualIP
+metadata: {name: ledger-pooler-ip, group: ledger-pooler}
+spec: {address: 192.0.2.162/24, interface: eth0}
+---
+apiVersion: hasys/v1
+kind: Pooler
+metadata: {name: ledger-pooler, group: ledger-pooler}
+spec: {databaseGroup: ledger, database: ledger-db, settings: {default_pool_size: "40"}, after: [ledger-pooler-ip]}

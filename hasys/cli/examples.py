@@ -100,6 +100,11 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys postgresql backup setup db --stanza main",
         "hasys postgresql backup setup db --start-at 03:30 --keep-full 4",
     ],
+    "postgresql pooler": [
+        "hasys postgresql pooler db --address 192.0.2.122/24",
+        "hasys postgresql pooler db --set default_pool_size=40 --pause-timeout 10s",
+        "hasys postgresql pooler db --remove",
+    ],
     "postgresql status": ["hasys postgresql status db", "hasys postgresql status -o json"],
     "postgresql replication": [
         "hasys postgresql replication db --mode quorum",

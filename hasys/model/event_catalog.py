@@ -475,6 +475,16 @@ _REASONS = (
         advice="Fix the problem in the message. The replica catches up automatically.",
     ),
     EventReason(
+        "PoolerResumed", N, "{resource} on {node}: {cause}",
+        meaning="A pooler held new transactions while the primary moved or restarted, and now forwards them again.",
+        measures="how long the transactions were held",
+    ),
+    EventReason(
+        "PoolerPauseTimedOut", W, "{resource} on {node}: {cause}",
+        meaning="Transactions were still running when the primary had to stop, so their clients received an error.",
+        advice="Move the database when no long transaction runs, or increase the pooler's pauseTimeout.",
+    ),
+    EventReason(
         "CopyOutdated", W, "{resource}: {cause}",
         meaning="An asynchronous replica at another site is at least ten minutes behind. The changes since then would "
         "be lost with this site.",

@@ -53,6 +53,7 @@ from hasys.reconciler.node_boot_hook import run_common_start
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.package_upgrades import PackageUpgrade
 from hasys.reconciler.persistent_object_cache import DiskCache
+from hasys.reconciler.pooler_environment import build_pooler_environment
 from hasys.reconciler.post_failover_reboot import RebootHandler
 from hasys.reconciler.quarantine_events import QuarantineReporter
 from hasys.reconciler.replicas import postgresql as postgres_replicas
@@ -309,6 +310,7 @@ class Agent:
                 get_cluster_generation=lambda: self.cache.cluster_generation,
                 create_server_check=BackendCheckFactory(base_cgroup, config.name).create_probe,
                 get_dns_target=partial(find_dns_target, self.cache, config.name),
+                get_pooler_environment=partial(build_pooler_environment, self.cache, config.name, databases),
             ).create,
             replicas=CompositeReplicaManager((databases, directories)),
             tasks=tasks,

@@ -163,6 +163,7 @@ class Object(_message.Message):
     SHARE_FIELD_NUMBER: _builtins.int
     LOAD_BALANCER_FIELD_NUMBER: _builtins.int
     DNS_NAME_FIELD_NUMBER: _builtins.int
+    POOLER_FIELD_NUMBER: _builtins.int
     MONITOR_FIELD_NUMBER: _builtins.int
     FENCING_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
@@ -206,6 +207,8 @@ class Object(_message.Message):
     @_builtins.property
     def dns_name(self) -> Global___DnsName: ...
     @_builtins.property
+    def pooler(self) -> Global___Pooler: ...
+    @_builtins.property
     def monitor(self) -> Global___Monitor: ...
     @_builtins.property
     def fencing(self) -> Global___Fencing: ...
@@ -235,16 +238,17 @@ class Object(_message.Message):
         share: Global___Share | None = ...,
         load_balancer: Global___LoadBalancer | None = ...,
         dns_name: Global___DnsName | None = ...,
+        pooler: Global___Pooler | None = ...,
         monitor: Global___Monitor | None = ...,
         fencing: Global___Fencing | None = ...,
         access: Global___Access | None = ...,
         manager: Global___Manager | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "node", b"node", "operation", b"operation", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "node", b"node", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "node", b"node", "operation", b"operation", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "node", b"node", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["group", "node", "virtual_ip", "application", "delay", "operation", "event", "cluster", "shared_disk", "database", "command", "systemd_unit", "replicated_volume", "postgresql", "replicated_directory", "config_file", "share", "load_balancer", "dns_name", "monitor", "fencing", "access", "manager"]  # noqa: Y015
+    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["group", "node", "virtual_ip", "application", "delay", "operation", "event", "cluster", "shared_disk", "database", "command", "systemd_unit", "replicated_volume", "postgresql", "replicated_directory", "config_file", "share", "load_balancer", "dns_name", "pooler", "monitor", "fencing", "access", "manager"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_kind) -> _WhichOneofReturnType_kind | None: ...
 
@@ -3509,6 +3513,109 @@ class ConfigFileSpec(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ConfigFileSpec: _TypeAlias = ConfigFileSpec  # noqa: Y015
+
+@_typing.final
+class Pooler(_message.Message):
+    """A Pooler is a PgBouncer in front of a PostgreSQL of another group. It holds new transactions while the primary moves
+    or restarts, so that its clients stay connected.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    METADATA_FIELD_NUMBER: _builtins.int
+    SPEC_FIELD_NUMBER: _builtins.int
+    STATUS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def metadata(self) -> Global___Metadata: ...
+    @_builtins.property
+    def spec(self) -> Global___PoolerSpec: ...
+    @_builtins.property
+    def status(self) -> Global___ResourceStatus: ...
+    def __init__(
+        self,
+        *,
+        metadata: Global___Metadata | None = ...,
+        spec: Global___PoolerSpec | None = ...,
+        status: Global___ResourceStatus | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Pooler: _TypeAlias = Pooler  # noqa: Y015
+
+@_typing.final
+class PoolerSpec(_message.Message):
+    """Defines the database behind a Pooler and the settings of its PgBouncer."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class SettingsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    DATABASE_GROUP_FIELD_NUMBER: _builtins.int
+    DATABASE_FIELD_NUMBER: _builtins.int
+    PORT_FIELD_NUMBER: _builtins.int
+    PAUSE_TIMEOUT_FIELD_NUMBER: _builtins.int
+    SETTINGS_FIELD_NUMBER: _builtins.int
+    AFTER_FIELD_NUMBER: _builtins.int
+    ON_START_FAILURE_FIELD_NUMBER: _builtins.int
+    database_group: _builtins.str
+    """The group of the database. It must have every node of the pooler's group."""
+    database: _builtins.str
+    """The name of the PostgreSQL resource in that group."""
+    port: _builtins.int
+    """The port on the virtual IPs of the pooler's group. It must differ from the port of PostgreSQL."""
+    on_start_failure: Global___OnFailure.ValueType
+    @_builtins.property
+    def pause_timeout(self) -> _duration_pb2.Duration:
+        """How long a planned stop of the primary waits for running transactions. After that, they are aborted."""
+
+    @_builtins.property
+    def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """Further settings of pgbouncer.ini, such as default_pool_size. A change needs no restart."""
+
+    @_builtins.property
+    def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        database_group: _builtins.str = ...,
+        database: _builtins.str = ...,
+        port: _builtins.int | None = ...,
+        pause_timeout: _duration_pb2.Duration | None = ...,
+        settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        after: _abc.Iterable[_builtins.str] | None = ...,
+        on_start_failure: Global___OnFailure.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_port", b"_port", "pause_timeout", b"pause_timeout", "port", b"port"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_port", b"_port", "after", b"after", "database", b"database", "database_group", b"database_group", "on_start_failure", b"on_start_failure", "pause_timeout", b"pause_timeout", "port", b"port", "settings", b"settings"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__port: _TypeAlias = _typing.Literal["port"]  # noqa: Y015
+    _WhichOneofArgType__port: _TypeAlias = _typing.Literal["_port", b"_port"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__port) -> _WhichOneofReturnType__port | None: ...
+
+Global___PoolerSpec: _TypeAlias = PoolerSpec  # noqa: Y015
 
 @_typing.final
 class Share(_message.Message):

@@ -39,6 +39,7 @@ from hasys.resources.driver import PermanentError, ResourceInstance
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX, PostgresReplica
+from hasys.resources.postgresql.settings import address_for_hba
 from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
@@ -294,6 +295,7 @@ class ManagedReplica(ReplicaRecordClient):
                 self.spec.cluster, paths, self._on_change, self._on_event, lambda: self.spec
             )
             self._replica.get_peers = self.peers
+            self._replica.get_pooler_networks = self._find_pooler_networks
             self._replica.details.on_change = lambda: self._report_status(self.status)
             self._replica.context.backups.attach(context.node, self._get_reports, self._get_own_address)
         return self._replica
@@ -304,6 +306,28 @@ class ManagedReplica(ReplicaRecordClient):
 
     def _get_own_address(self) -> str:
         return self._context.cache.nodes[self._context.node].spec.addresses[0]
+
+    @property
+    def open_replica(self) -> PostgresReplica | None:
+        """The replica, or None if :meth:`get_replica` has not opened it yet."""
+        return self._replica
+
+    def _find_pooler_networks(self) -> Sequence[str]:
+        """Return the addresses of the nodes that may run a pooler of this database, in the syntax of pg_hba.conf.
+
+        Threads call this method, so it iterates over copies of the cache's collections.
+        """
+        cache = self._context.cache
+        addresses = {
+            address
+            for name, group in list(cache.groups.items())
+            for resource in list(cache.resources(name).values())
+            if isinstance(resource, pb.Pooler)
+            and (resource.spec.database_group, resource.spec.database) == (self.ref.group, self.ref.name)
+            for node in group.spec.nodes
+            for address in cache.nodes.get(node.name, pb.Node()).spec.addresses
+        }
+        return [address_for_hba(address) for address in sorted(addresses)]
 
     @property
     def status(self) -> ReplicaStatus:
@@ -400,6 +424,10 @@ class PostgresReplicaManager:
         """Return the status of a resource's replica, or None if this node has none."""
         replica = self._replicas.get(Ref("PostgreSQL", group, name))
         return None if replica is None else replica.status
+
+    def find_replica(self, group: str, name: str) -> ManagedReplica | None:
+        """Return the replica of a resource, or None if this node has none."""
+        return self._replicas.get(Ref("PostgreSQL", group, name))
 
     def replicas_of(self, group: str) -> list[ManagedReplica]:
         """Return this node's replicas of the databases of a group."""

@@ -47,6 +47,8 @@ class ServiceStatus:
     state: State = State.RUNNING
     """STARTING means that the service is coming up or recovering by itself and does not serve yet."""
     message: str = ""
+    degraded: bool = False
+    """Whether the service runs but may not be serving clients."""
 
 
 @dataclass(frozen=True, slots=True)

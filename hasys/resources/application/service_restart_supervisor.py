@@ -184,7 +184,7 @@ class SupervisedDriver(Driver):
         """Update the condition from the status that the service reports."""
         status = self._service.status
         message = join_texts("; ", filter(None, (status.message, self._escaped if self._start_time_passed else "")))
-        self.set_state(status.state if self._start_time_passed else State.STARTING, message)
+        self.set_state(status.state if self._start_time_passed else State.STARTING, message, degraded=status.degraded)
 
     async def _report_escaped_processes(self) -> None:
         """Report in advance any process that a fence could not kill."""

@@ -87,10 +87,12 @@ class PostgresReplica:
         runtime_file = (
             run_dir.with_name(f"{run_dir.name}-postgresql") / f"{paths.instance.group}-{paths.instance.name}.conf"
         )
+        self.get_pooler_networks: Callable[[], Sequence[str]] = tuple
+        """Returns the addresses from which poolers connect. They are admitted like the networks of clients."""
         settings = ManagedConfig(
             cluster,
             runtime_file,
-            lambda: get_spec().clients,
+            lambda: (*get_spec().clients, *self.get_pooler_networks()),
             required=lambda: required_by_spec(get_spec(), cluster),
             node=node,
             peer_hosts=lambda: [peer.host for peer in self.get_peers()],

@@ -25,6 +25,7 @@ from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS
 from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import TemporaryError
+from hasys.resources.postgresql.client_hold import hold_clients
 from hasys.resources.postgresql.control_data import read_control_fields
 from hasys.resources.postgresql.fast_shutdown_blockers import ShutdownTracker
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -249,10 +250,14 @@ class PostgresServer:
         return output_files.tail(self._log_file(), self._log_offset)
 
     async def stop(self, timeout: float) -> None:
-        """Do a fast shutdown, which ends sessions and sends all WAL to the standbys. Kill after ``timeout`` seconds."""
+        """Do a fast shutdown, which ends sessions and sends all WAL to the standbys. Kill after ``timeout`` seconds.
+
+        The poolers of a primary first finish their running transactions and hold the new ones.
+        """
         if self.is_running():
             assert self._process is not None
-            self._process.signal(signal.SIGINT)
+            async with hold_clients(self.session):
+                self._process.signal(signal.SIGINT)
             with anyio.move_on_after(timeout):
                 async with anyio.create_task_group() as tasks:
                     tasks.start_soon(self._terminate_shutdown_blockers, tasks.cancel_scope)

@@ -333,13 +333,7 @@ class ManagedConfig:
         addresses = [
             address for host in dict.fromkeys((*hosts, *self.peer_hosts())) for address in host.split(",")
         ]  # A node may have several.
-        sources = [
-            "samehost",
-            *(
-                address + ("/128" if ":" in address else "/32" if address[-1].isdigit() else "")
-                for address in addresses
-            ),
-        ]
+        sources = ["samehost", *map(address_for_hba, addresses)]
         local_rules = [f"local all {ROLE} peer map={ROLE}"]
         if owner:
             local_rules.append(f"local {DATABASE},{FALLBACK_DATABASE} {owner} peer map={ROLE}")
@@ -479,6 +473,11 @@ class ManagedConfig:
             self._write(key, result.stdout.partition("-----BEGIN CERT")[0], 0o600)
             self._write(certificate, "-----BEGIN CERT" + result.stdout.partition("-----BEGIN CERT")[2])
         return {"ssl": "on", "ssl_cert_file": str(certificate), "ssl_key_file": str(key)}
+
+
+def address_for_hba(address: str) -> str:
+    """Return the IP address or host name of a node in the syntax of pg_hba.conf."""
+    return address + ("/128" if ":" in address else "/32" if address[-1].isdigit() else "")
 
 
 def _render_settings(settings: Mapping[str, str]) -> str:

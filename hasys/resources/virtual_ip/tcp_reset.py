@@ -8,6 +8,7 @@ linux/inet_diag.h.
 from __future__ import annotations
 
 import errno
+import os
 import socket
 import struct
 import time
@@ -24,6 +25,8 @@ TIMEOUT_SECONDS = 1.0
 """The longest time for which resets delay the removal of an address. It suffices for about 30,000 connections."""
 _DIAG_REQUEST = struct.Struct("=BBxxI48s")  # family, protocol, states, socket ID
 _SOCKET_ID = slice(4, 52)
+_SOCKET_ID_FIELDS = struct.Struct("!HH16s16sI8s")  # ports, addresses, interface, cookie
+_NO_COOKIE = b"\xff" * 8
 _BYTECODE_OP = struct.Struct("=BBH")  # opcode, jump if true, jump if false
 _HOST_CONDITION = struct.Struct("=BBxxi")  # family, prefix length, port
 
@@ -54,6 +57,20 @@ def reset_connections(addresses: Iterable[str]) -> int:
     finally:
         kernel.close()
     return len(sockets)
+
+
+def reset_connection(local: tuple[str, int], remote: tuple[str, int]) -> None:
+    """Reset the connection between these addresses and ports, if it exists. Raise ``OSError`` on failure."""
+    family = socket.AF_INET6 if ":" in local[0] else socket.AF_INET
+    addresses = (socket.inet_pton(family, address) for address, _ in (local, remote))
+    socket_id = _SOCKET_ID_FIELDS.pack(local[1], remote[1], *addresses, 0, _NO_COOKIE)
+    payload = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, socket_id)
+    kernel = Netlink(NETLINK_SOCK_DIAG)
+    try:
+        if error := kernel.change([Request(SOCK_DESTROY, 0, payload, (errno.ENOENT,))])[0]:
+            raise OSError(error, os.strerror(error))
+    finally:
+        kernel.close()
 
 
 def _build_filter(addresses: Iterable[str]) -> bytes:

@@ -31,6 +31,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/farm_lookup_for_address_drivers.py", "api/schema/monitor_validation.py",
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
         "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py",
+        # A pooler listens on the addresses of its group.
+        "reconciler/pooler_environment.py", "workflows/postgresql_pooler.py",
         # 'hasys init' offers a first address.
         "cli/init_prompts.py",
         # A node that joins a group needs an interface for the address.
@@ -57,6 +59,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/module_rollback.py",
     ),
     "PostgreSQL": (
+        "api/schema/kinds/pooler.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
         "cli/commands/what_if.py", "cli/output/site_takeover_forecast.py", "cli/output/lost_node_state_masking.py",
         "node/doctor/",
@@ -101,6 +104,11 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # The agent supplies the health checks of servers, and the addresses of a name.
     "LoadBalancer": ("monitors/load_balancer_checks.py", "resources/registry.py"),
     "DnsName": ("cli/commands/site_checklist.py", "node/doctor/", "reconciler/dns_targets.py", "resources/registry.py"),
+    # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
+    "Pooler": (
+        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "resources/registry.py",
+        "workflows/postgresql_pooler.py",
+    ),
     # 'hasys protect' proposes a command that routes UDP replies.
     "Command": ("cli/commands/protect/proposal.py",),
 }  # fmt: skip

@@ -28,6 +28,7 @@ AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "Application": ({CgroupTarget}, ""),
     "Database": ({CgroupTarget}, ""),
     "PostgreSQL": ({CgroupTarget}, ""),
+    "Pooler": ({CgroupTarget}, ""),
     "SystemdUnit": ({CgroupTarget}, ""),
     "SharedDisk": ({MountTarget}, ""),
     "ReplicatedVolume": ({MountTarget}, ""),

@@ -72,15 +72,17 @@ def test_each_new_feature_has_its_own_level() -> None:
 
     Levels up to 3 cover several features each. Start shares its level with Stop, Manager with Access, ConfigFile and
     Share with ReplicatedDirectory, LoadBalancer with farms, Cancel with the operations that it cancels, and DnsName
-    with site switchover. The operations of maintenance mode belong to the level of routine operations.
+    with site switchover. The operations of maintenance mode belong to the level of routine operations, and Pooler to
+    that of PostgreSQL operations.
     """
     feature_levels = [
         number
         for name, number in vars(cluster_level).items()
         if type(number) is int and name not in ("HIGHEST_FEATURE_LEVEL", "BASE_LEVEL")
     ]
+    sharing_kinds = {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName", "Pooler"}
     needed = [
-        *(KINDS[kind].level for kind in {*KINDS} - {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName"}),
+        *(KINDS[kind].level for kind in {*KINDS} - sharing_kinds),
         *map(cluster_level.required_level_for_operation, {*OPERATIONS} - {"Start", "Cancel", "Restart", *MAINTENANCE}),
         *feature_levels,
     ]

@@ -85,6 +85,7 @@ const MENU_ORDER = [
   'ReplicatedVolume',
   'ReplicatedDirectory',
   'PostgreSQL',
+  'Pooler',
   'Database',
   'Application',
   'SystemdUnit',

@@ -42,6 +42,7 @@ const DEFAULT_NAMES: Record<string, string> = {
   LoadBalancer: 'balancer',
   DnsName: 'name',
   PostgreSQL: 'postgresql',
+  Pooler: 'pooler',
   Database: 'database',
   Application: 'app',
   SystemdUnit: 'service',

@@ -51,6 +51,7 @@ _RESOURCE_MODULES = (
     "share",
     "load_balancer",
     "dns_name",
+    "pooler",
 )
 """The modules of this package that describe a kind of resource. Each one defines ``KIND``."""
 

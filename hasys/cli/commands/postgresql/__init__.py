@@ -13,6 +13,7 @@ SUBCOMMANDS = (
     "config",
     "reload",
     "restart",
+    "pooler",
 )  # fmt: skip
 """The modules of this package that define a command of the same name."""
 

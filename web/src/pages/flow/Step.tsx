@@ -27,6 +27,7 @@ const ICONS: Record<string, typeof IconAddressBook> = {
   LoadBalancer: IconLoadBalancer,
   DnsName: IconWorldWww,
   PostgreSQL: IconDatabase,
+  Pooler: IconLoadBalancer,
   Database: IconDatabase,
   Application: IconAppWindow,
   SystemdUnit: IconSettingsAutomation,

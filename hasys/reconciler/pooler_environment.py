@@ -1,0 +1,46 @@
+"""Derive from the agent's cache where a pooler listens and where its database is."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
+from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.reconciler.replicas.postgresql import PostgresReplicaManager
+from hasys.resources import spec_defaults
+from hasys.resources.pooler.interfaces import PooledDatabase, PoolerEnvironment, Primary
+from hasys.v1 import objects_pb2 as pb
+
+
+def build_pooler_environment(
+    cache: ObjectCache, node: str, replicas: PostgresReplicaManager, pooler: pb.Pooler
+) -> PoolerEnvironment:
+    """Return the functions through which the driver of ``pooler`` on ``node`` sees the cluster."""
+    return PoolerEnvironment(
+        lambda: _find_database(cache, replicas, pooler.spec),
+        lambda: _find_listen_addresses(cache, node, pooler.metadata.group),
+    )
+
+
+def _find_database(cache: ObjectCache, replicas: PostgresReplicaManager, spec: pb.PoolerSpec) -> PooledDatabase | None:
+    managed = replicas.find_replica(spec.database_group, spec.database)
+    group = cache.groups.get(spec.database_group)
+    if group is None or managed is None or (replica := managed.open_replica) is None:
+        return None
+    record, assignment = managed.record, group.status.assignment
+    is_moving = assignment.node != record.primary
+    addresses = tuple(cache.nodes.get(record.primary, pb.Node()).spec.addresses)
+    is_lost = is_moving and assignment.revoked and record.epoch <= assignment.previous_epoch
+    primary = Primary(record.primary, addresses, record.line) if addresses and not is_lost else None
+    context = replica.context
+    return PooledDatabase(context.cluster, context.password, primary, is_stop_expected=is_moving or assignment.stopped)
+
+
+def _find_listen_addresses(cache: ObjectCache, node: str, group: str) -> Sequence[str]:
+    """Return the group's virtual IPs on this node, or the node's own addresses if there are none."""
+    virtual_ips = [
+        spec_defaults.address_of(resource.spec)
+        for _, resource in sorted(cache.resources(group).items())
+        if isinstance(resource, pb.VirtualIP) and applies_to_node(resource.spec, node)
+    ]
+    return virtual_ips or cache.nodes.get(node, pb.Node()).spec.addresses

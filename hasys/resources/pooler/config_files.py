@@ -1,0 +1,159 @@
+"""Write the files of one PgBouncer. They are below /run, and only its operating system user can read them."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from hasys.model.coded_messages import msg, program_output
+from hasys.resources.application.process import DEFAULT_PATH
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql.atomic_file_io import read_file, write_file
+
+PROGRAM_TIMEOUT_SECONDS = 30.0
+"""The timeout for a helper program."""
+PREPARED_STATEMENTS_VERSION = (1, 21)
+"""The first version of PgBouncer that supports named prepared statements in transaction mode."""
+_DEFAULTS = {
+    "max_client_conn": "1000",
+    "ignore_startup_parameters": "extra_float_digits",  # The JDBC driver sends it.
+    "client_tls_sslmode": "allow",  # The access rules say who needs TLS.
+    "server_tls_sslmode": "require",
+    "log_connections": "0",
+    "log_disconnections": "0",
+    "log_stats": "0",
+}
+"""The settings that the user can override."""
+_LOG_ERROR = re.compile(r" (?:ERROR|FATAL) (.*)")
+_EXPECTED_EXIT = re.compile("nowhere to listen|should not run as root")
+
+
+def find_program() -> str:
+    """Return the path of PgBouncer. Raise ``PermanentError`` if it is not installed."""
+    if program := shutil.which("pgbouncer", path=DEFAULT_PATH):
+        return program
+    raise PermanentError(not_installed_message())
+
+
+def not_installed_message() -> str:
+    return msg("pooler.not_installed", "PgBouncer is not installed; install the package pgbouncer")
+
+
+def render_check_file(settings: Mapping[str, object]) -> str:
+    """Return a configuration file with which PgBouncer loads ``settings`` and then exits, because it has no socket.
+
+    PgBouncer has no option that only checks a file.
+    """
+    return f"[pgbouncer]\n{_render(settings)}unix_socket_dir =\nauth_type = any\n"
+
+
+def find_settings_error(output: str) -> str:
+    """Return the error that PgBouncer printed for the result of :func:`render_check_file`, or "" if there is none."""
+    errors = [error for error in _LOG_ERROR.findall(output) if not _EXPECTED_EXIT.search(error)]
+    if not errors:
+        return ""
+    return msg("pooler.invalid_settings", "PgBouncer rejects the settings: {output}", output=program_output(errors[0]))
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigFiles:
+    """The files of one PgBouncer. The methods block, and raise ``OSError`` or ``SubprocessError`` on failure."""
+
+    directory: Path
+    port: int
+
+    @property
+    def main_file(self) -> Path:
+        return self.directory / "pgbouncer.ini"
+
+    @property
+    def socket_path(self) -> Path:
+        return self.directory / f".s.PGSQL.{self.port}"
+
+    def create(self, user: str, addresses: Sequence[str]) -> None:
+        """Create the directory with the files that do not change while PgBouncer runs as ``user``."""
+        self.remove()
+        self.directory.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
+        self.directory.mkdir(mode=0o700)
+        shutil.chown(self.directory, user)
+        command = [sys.executable, "-m", "hasys.resources.postgresql.certificate"]
+        pem = subprocess.run(command, capture_output=True, text=True, timeout=PROGRAM_TIMEOUT_SECONDS, check=True)
+        self._write("tls.pem", pem.stdout)
+        required = {
+            "listen_addr": ",".join(addresses),
+            "listen_port": self.port,
+            "unix_socket_dir": self.directory,
+            "pool_mode": "transaction",  # A pause waits until every server connection is released.
+            "server_login_retry": "0.1",
+            "auth_type": "hba",
+            "auth_hba_file": self.directory / "hba.conf",
+            "auth_file": self.directory / "users.txt",
+            "admin_users": "hasys",
+        }
+        self._write(
+            self.main_file.name,
+            f"[databases]\n%include {self.directory / 'server.ini'}\n"
+            f"[pgbouncer]\n{_render(required)}%include {self.directory / 'settings.ini'}\n",
+        )
+
+    def remove(self) -> None:
+        with suppress(FileNotFoundError):
+            shutil.rmtree(self.directory)
+
+    def write_server(self, host: str, port: int) -> bool:
+        """Direct all databases to one server, and return whether that is a change."""
+        return self._write("server.ini", f"* = host={host} port={port}\n")
+
+    def write_users(self, text: str) -> bool:
+        """Write ``auth_file``, and return whether it has changed."""
+        return self._write("users.txt", text)
+
+    def write_rules(self, text: str) -> bool:
+        """Write ``auth_hba_file``, and return whether it has changed."""
+        return self._write("hba.conf", text)
+
+    def write_settings(self, settings: Mapping[str, str]) -> None:
+        """Write the user's settings. If PgBouncer rejects them, keep the old ones and raise ``PermanentError``."""
+        program, certificate = find_program(), self.directory / "tls.pem"
+        defaults = {**_DEFAULTS, "client_tls_cert_file": certificate, "client_tls_key_file": certificate}
+        version = tuple(map(int, re.findall(r"\d+", self._run(program, "--version"))[:2]))
+        if version >= PREPARED_STATEMENTS_VERSION:
+            defaults["max_prepared_statements"] = "200"
+        self._write("check.ini", render_check_file({**defaults, **settings}))
+        if error := find_settings_error(self._run(program, str(self.directory / "check.ini"))):
+            raise PermanentError(error)
+        self._write("settings.ini", _render({**defaults, **settings}))
+
+    def _run(self, *argv: str) -> str:
+        account = pwd.getpwuid(self.directory.stat().st_uid)
+        return subprocess.run(
+            argv,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            errors="replace",
+            timeout=PROGRAM_TIMEOUT_SECONDS,
+            user=account.pw_uid,
+            group=account.pw_gid,
+            extra_groups=os.getgrouplist(account.pw_name, account.pw_gid),
+            env={},
+            cwd="/",
+        ).stdout
+
+    def _write(self, name: str, text: str) -> bool:
+        if text == read_file(self.directory / name):
+            return False
+        write_file(self.directory / name, text, self.directory.owner(), durable=False)
+        return True
+
+
+def _render(settings: Mapping[str, object]) -> str:
+    return "".join(f"{name} = {value}\n" for name, value in settings.items())

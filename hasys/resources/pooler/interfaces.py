@@ -1,0 +1,40 @@
+"""What a pooler needs to know about the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+
+
+@dataclass(frozen=True, slots=True)
+class Primary:
+    """One run of a primary. Every promotion, including a restart in place, begins a new timeline."""
+
+    node: str
+    addresses: tuple[str, ...]
+    timeline: int
+
+
+@dataclass(frozen=True, slots=True)
+class PooledDatabase:
+    """The database behind a pooler, as this node knows it at one moment."""
+
+    cluster: PostgresCluster
+    """The local replica, which has the same port and operating system user as the primary."""
+    password: str
+    """The password of the role ``hasys``."""
+    primary: Primary | None
+    """The primary in the replica record, or None if there is none or its node is lost."""
+    is_stop_expected: bool = False
+    """Whether the group of the database is moving or stopping."""
+
+
+@dataclass(frozen=True, slots=True)
+class PoolerEnvironment:
+    """The functions through which a pooler sees the cluster. They do no I/O."""
+
+    get_database: Callable[[], PooledDatabase | None] = lambda: None
+    """Return the database, or None if this node has no replica of it."""
+    get_listen_addresses: Callable[[], Sequence[str]] = tuple
