@@ -62,7 +62,16 @@ class ObjectNameParam(click.ParamType[str]):
         return [CompletionItem(name) for name in fetch_object_names(ctx, [self.kind]) if name.startswith(incomplete)]
 
 
-GROUP, NODE = ObjectNameParam("Group"), ObjectNameParam("Node")
+class DatabaseNameParam(ObjectNameParam):
+    """A click parameter type for a PostgreSQL database, written as ``GROUP`` or ``GROUP/NAME``."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Return the name without the prefix ``group/``, if it has one."""
+        kind = find_kind(str(value).partition("/")[0])
+        return super().convert(value, param, ctx) if kind is not None and kind.name == self.kind else str(value)
+
+
+GROUP, NODE, DATABASE = ObjectNameParam("Group"), ObjectNameParam("Node"), DatabaseNameParam("Group")
 
 
 def group_option(help_text: str) -> Callable[[CommandFunction], CommandFunction]:

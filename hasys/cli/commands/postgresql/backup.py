@@ -11,7 +11,7 @@ from hasys.api.schema.json_output import backup_status_json
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import GROUP
+from hasys.cli.name_completion import DATABASE
 from hasys.cli.output.database_backups import render_backups
 from hasys.cli.output.printing import output_option, print_json, print_renderables
 from hasys.cli.output_translation import echo, translate
@@ -28,7 +28,7 @@ def backup() -> None:
 
 
 @backup.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--repository", metavar="DIRECTORY",
               help="A directory that all nodes share. Default: the repository in the configuration file.")  # fmt: skip
 @click.option("--config", metavar="FILE",
@@ -112,7 +112,7 @@ def _describe_setup(name: str, result: workflow.SetupResult) -> Iterator[str]:
 
 
 @backup.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--type", "backup_type", type=click.Choice(("full", "diff")), default="diff", show_default=True,
               help="A differential backup is a full one if there is none yet.")  # fmt: skip
 @click.option("--timeout", type=DurationParam(), default="1h", show_default=True, metavar="DURATION",
@@ -129,7 +129,7 @@ def run(name: str, backup_type: str, timeout: float) -> None:
 
 
 @backup.command("list")
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @output_option("table", "json")
 @context_option
 def list_backups(name: str, output: str) -> None:
@@ -142,7 +142,7 @@ def list_backups(name: str, output: str) -> None:
 
 
 @backup.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @context_option
 def disable(name: str, yes: bool) -> None:

@@ -6,11 +6,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
+from rich.text import Text
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import GROUP, NODE
+from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output.database_config import describe_configuration
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import echo, translate
@@ -27,7 +28,7 @@ def config() -> None:
 
 
 @config.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--node", type=NODE, default="", help="The server to show. Default: the primary.")
 @click.option("--overrides", is_flag=True, help="Show only the parameters that hasys overrides, and why.")
 @output_option("table", "json")
@@ -48,12 +49,27 @@ def show(name: str, node: str, overrides: bool, output: str) -> None:
     if output == "json":
         print_json(_to_json(servers, shown_node, settings))
     elif overrides:
-        print_table(("NAME", "VALUE", "REASON"), [(s.name, s.value or "''", translate(s.reason)) for s in settings])
+        print_table(
+            ("NAME", "VALUE", "REASON"), [(Text(s.name), _value_cell(s), Text(translate(s.reason))) for s in settings]
+        )
     else:
-        rows = [(s.name, s.value or "''", s.source.value, "-" if s.running is None else s.running) for s in settings]
-        print_table(("NAME", "VALUE", "SOURCE", "UNTIL RESTART"), rows)
+        shown = [s for s in settings if s.value or s.source is not SettingSource.HASYS]  # Most overrides are empty.
+        print_table(("NAME", "SOURCE", "VALUE"), [(Text(s.name), Text(s.source.value), _value_cell(s)) for s in shown])
         for line in describe_configuration(servers.view):
             print_message(line)
+
+
+def _value_cell(setting: Setting) -> Text:
+    value = setting.value or "''"
+    if setting.running is None:
+        return Text(value)
+    pending = msg(
+        "cli_postgresql.until_restart",
+        "{value} ({running} until a restart)",
+        value=value,
+        running=setting.running or "''",
+    )
+    return Text(translate(pending), "yellow")
 
 
 def _to_json(servers: Servers, node: str, settings: Sequence[Setting]) -> dict[str, Any]:
@@ -79,7 +95,7 @@ def _to_json(servers: Servers, node: str, settings: Sequence[Setting]) -> dict[s
 
 
 @config.command("set")
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.argument("assignments", nargs=-1, required=True, metavar="NAME=VALUE...")
 @_node_option
 @context_option
@@ -100,7 +116,7 @@ def set_values(name: str, assignments: Sequence[str], node: str) -> None:
 
 
 @config.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.argument("parameters", nargs=-1, required=True, metavar="NAME...")
 @_node_option
 @context_option
@@ -123,7 +139,7 @@ def _change(name: str, changes: Mapping[str, str | None], node: str) -> None:
 
 
 @config.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--off", is_flag=True, help="Stop sharing. Each server keeps the files that it has.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @context_option

@@ -12,7 +12,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import GROUP
+from hasys.cli.name_completion import DATABASE
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, translate
 from hasys.model.addresses import strip_prefix_length
@@ -34,7 +34,7 @@ REMOVE_TIMEOUT_SECONDS = 120.0
 
 
 @click.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--address", metavar="ADDRESS/PREFIX", help="An unused address for the clients of a new pooler.")
 @click.option("--port", type=int, metavar="PORT", help="The port for clients. Default: 6432.")
 @click.option("--pause-timeout", type=DurationParam(), metavar="DURATION",

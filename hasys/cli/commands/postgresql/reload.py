@@ -6,13 +6,13 @@ import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import GROUP, NODE
+from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo
 from hasys.workflows.postgresql_settings import Servers, reload_servers
 
 
 @click.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--node", type=NODE, default="", help="Reload this server only.")
 @context_option
 def reload(name: str, node: str) -> None:

@@ -7,7 +7,7 @@ import click
 from hasys.cli.cluster_connection import DurationParam, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.postgresql.status import status
-from hasys.cli.name_completion import GROUP
+from hasys.cli.name_completion import DATABASE
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -17,7 +17,7 @@ MODES, REMOTE_CHOICES = pb.PostgreSQLSpec.Replication.keys(), pb.PostgreSQLSpec.
 
 
 @click.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--mode", type=click.Choice(MODES, case_sensitive=False),
               help="What a commit waits for: one standby, a majority of the servers, or no standby.")  # fmt: skip
 @click.option("--max-lag", type=DurationParam(), metavar="DURATION",

@@ -6,7 +6,7 @@ import click
 
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import GROUP, NODE
+from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.workflows.postgresql_restart import restart_pending
@@ -14,7 +14,7 @@ from hasys.workflows.postgresql_settings import Servers
 
 
 @click.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--node", type=NODE, default="", help="Restart this server only.")
 @click.option("--force", is_flag=True, help="Restart even if no parameter needs it.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")

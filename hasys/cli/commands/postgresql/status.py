@@ -7,7 +7,7 @@ import click
 from hasys.api.schema.json_output import database_json
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import GROUP
+from hasys.cli.name_completion import DATABASE
 from hasys.cli.output.database_status import render_database
 from hasys.cli.output.printing import output_option, print_json, print_message, print_renderables
 from hasys.model.coded_messages import msg
@@ -16,7 +16,7 @@ from hasys.workflows.postgresql_lookup import database_not_found_message
 
 
 @click.command()
-@click.argument("name", type=GROUP, default="", metavar="[GROUP]")
+@click.argument("name", type=DATABASE, default="", metavar="[GROUP]")
 @output_option("table", "json")
 @context_option
 def status(name: str, output: str) -> None:
