@@ -20,7 +20,7 @@ from hasys.api.schema import differences
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import now
-from hasys.api.server import difference_updates
+from hasys.api.server import difference_updates, shared_config_differences
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.lease.wire import parse_secret
 from hasys.model import cluster_level
@@ -52,6 +52,8 @@ class _GroupReports:
     """Identifies the inputs of the last comparison, which is repeated only if they change."""
     keys: list[str] = field(default_factory=list)
     keys_version: str = ""
+    first_seen: dict[str, float] = field(default_factory=dict)
+    """The time at which each difference that is held back appeared."""
 
 
 class DifferencesService:
@@ -191,9 +193,11 @@ class DifferencesService:
         reports.keys_version = sha256("\n".join(reports.keys).encode()).hexdigest()[:16] if reports.keys else ""
         group = _copy(stored)
         difference_updates.update_differences(group, reports.facts)
+        databases = [obj.postgresql for obj in self._machine.list("PostgreSQL", group.metadata.name)]
+        is_settling = shared_config_differences.hold_back(stored, group, databases, reports.first_seen, self._clock())
         with suppress(Conflict, NotFound):  # The group has changed, and the next exchange compares it again.
             await self._store(group, [], call, part)
-            reports.compared = inputs
+            reports.compared = None if is_settling else inputs
         await asyncio.sleep(0)  # A node can have many groups, and this process also sends heartbeats.
 
     async def _store(self, group: pb.Group, events: Iterable[pb.Event], call: CallContext, part: int) -> None:

@@ -14,6 +14,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.server.call_context import CallContext, committed_version_or_raise
 from hasys.api.server.difference_updates import MAX_DIFFERENCE_BYTES
 from hasys.api.server.differences_service import REPORT_LIFETIME_SECONDS, DifferencesService
+from hasys.api.server.shared_config_differences import SETTLE_SECONDS
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
@@ -206,3 +207,20 @@ async def test_node_can_neither_report_for_another_node_nor_accept(leader: Leade
         await leader.service.exchange(api.ExchangeFactsRequest(node="n1"), by_node)
     with pytest.raises(Denied):
         await leader.service.accept(api.AcceptDifferencesRequest(group="web"), by_node)
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+async def test_edit_of_a_shared_postgresql_file_is_a_difference_only_if_it_lasts(
+    leader: Leader, is_shared: bool
+) -> None:
+    database = pb.PostgreSQL(spec=pb.PostgreSQLSpec(cluster="15/main", shared_config=is_shared))
+    database.metadata.name, database.metadata.group = "db", "web"
+    leader.log.must_put(pb.Object(postgresql=database))
+    key = "file:/etc/postgresql/15/main/pg_hba.conf"
+    for node, content in (("n2", "a"), ("n1", "b"), ("n2", "b")):
+        await leader.report(node, {key: file(content)})
+    assert leader.events() == ([] if is_shared else ["StandbyDiffers", "StandbyMatches"])
+    for _ in range(2):
+        leader.now += SETTLE_SECONDS
+        await leader.report("n1", {key: file("c")})
+    assert await leader.rows() == [(key, "n2", "Breaking")]
