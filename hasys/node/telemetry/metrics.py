@@ -486,6 +486,22 @@ ALL_METRICS = (
         _make_archiver_reader(lambda a: a.last_time.seconds or None),
     ),
     Metric(
+        "hasys_postgresql_pending_restart_parameters",
+        G,
+        _DATABASE_LABELS,
+        "Number of parameters whose configured values need a restart of the server.",
+        _make_database_reader(
+            lambda r: len(r.details.config.pending_restart) if r.details.HasField("config") else None
+        ),
+    ),
+    Metric(
+        "hasys_postgresql_config_ok",
+        G,
+        _DATABASE_LABELS,
+        "0 if an error keeps the node's files and the shared configuration apart, else 1. Absent if it is not shared.",
+        _make_database_reader(lambda r: not r.details.config.error if r.details.config.shared else None),
+    ),
+    Metric(
         "hasys_server_ok",
         G,
         ("group", "balancer", "server"),

@@ -64,11 +64,25 @@ function Replica({ replica }: { replica: DatabaseReplicaView }) {
       <div>
         <b>{replica.node}</b> <span className="quiet small">{facts.filter(Boolean).join(' · ')}</span>
         <Archiver replica={replica} />
+        <Configuration replica={replica} />
         {replica.message && <div className="small">{replica.message}</div>}
       </div>
       <Health condition={CONDITIONS[replica.state] ?? 'silent'}>{translateLabel(replica.state)}</Health>
     </li>
   )
+}
+
+function Configuration({ replica }: { replica: DatabaseReplicaView }) {
+  const { t } = useI18n()
+  const config = replica.details?.config
+  if (!config) return null
+  const pending =
+    config.pendingRestart.length > 0 && t('database.pendingRestart', { names: config.pendingRestart.join(', ') })
+  return [config.error, pending, ...config.warnings].filter(Boolean).map((line) => (
+    <div key={String(line)} className="small warn">
+      {line}
+    </div>
+  ))
 }
 
 function Archiver({ replica }: { replica: DatabaseReplicaView }) {

@@ -120,7 +120,9 @@ async def change_settings(context: ReplicaContext, changes: Mapping[str, str | N
         if await sharing.read_files() is not snapshot:
             raise Refused(msg("postgresql_config.concurrent", "the configuration has just been changed; try again"))
         await context.cluster.threads.run(settings.replace_user_text, path, text)
-        if not node_only:
+        if node_only:
+            await config_maintenance.refresh_config(context, session)  # This includes a file that is new.
+        else:
             await sharing.stop_hiding(set(changes))
             await sharing.publish(session, now=True)
 

@@ -6,7 +6,6 @@ import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from subprocess import SubprocessError
-from typing import NoReturn
 
 import anyio
 
@@ -34,9 +33,7 @@ _ACTIVE_STATES = (*SERVING_STATES, ReplicaState.PROMOTING)
 """A primary whose commits wait for its first standby is still promoting, and that standby needs the configuration."""
 
 
-async def monitor_configuration(
-    context: ReplicaContext, get_primary: Callable[[], Peer | None] | None = None
-) -> NoReturn:
+async def monitor_configuration(context: ReplicaContext, get_primary: Callable[[], Peer | None] | None = None) -> None:
     """Run until cancelled. ``get_primary`` is given on a standby only."""
     sharing, session = context.config_sharing, Session(context.cluster)
     reported: tuple[Snapshot, str, str] | None = None
