@@ -1,7 +1,8 @@
 """Decide which processes may delay a fast shutdown, during which no client is served.
 
 PostgreSQL first waits for logical WAL senders and then writes the shutdown checkpoint. After that it waits without a
-time limit until the physical WAL senders have delivered the checkpoint and the archiver has emptied its queue.
+time limit until the physical WAL senders have delivered the checkpoint and the archiver has emptied its queue. At
+last it waits for connections that arrived during the shutdown.
 """
 
 from __future__ import annotations
@@ -13,6 +14,15 @@ from hasys.resources.postgresql.settings import ROLE
 ARCHIVER_TIMEOUT_SECONDS = 5.0
 """The time that the archiver gets after the checkpoint has been written and delivered."""
 _CHECKPOINT_WRITTEN = ("shut down", "shut down in recovery")
+
+
+def find_late_connections(titles: Mapping[int, str], postmaster: int) -> list[int]:
+    """Return the processes of connections that have not sent their startup packet. They have the postmaster's title.
+
+    Before version 18, a postmaster that is shutting down waits for them until ``authentication_timeout``. A client of a
+    virtual IP that has just been removed cannot send that packet any more.
+    """
+    return [pid for pid, title in titles.items() if pid != postmaster and title and title == titles.get(postmaster)]
 
 
 class ShutdownTracker:

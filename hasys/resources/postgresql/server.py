@@ -27,7 +27,7 @@ from hasys.resources.application.service_interface import ServiceExit, ServicePa
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql.client_hold import hold_clients
 from hasys.resources.postgresql.control_data import read_control_fields
-from hasys.resources.postgresql.fast_shutdown_blockers import ShutdownTracker
+from hasys.resources.postgresql.fast_shutdown_blockers import ShutdownTracker, find_late_connections
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server_log import CollectorLog
 from hasys.resources.postgresql.settings import FALLBACK_DATABASE
@@ -47,6 +47,8 @@ LOG_TIMEOUT_SECONDS, START_LOG_TIMEOUT_SECONDS = 0.4, 5.0
 
 After a crash the wait delays the restart, so it is short. After a failed start the user needs the cause.
 """
+LATE_CONNECTION_POLL_SECONDS = 0.1
+"""The interval between checks for connections that arrived during a shutdown."""
 FOREIGN_STOP_SECONDS = 600.0
 """The timeout for stopping a server that was started outside hasys."""
 _FATAL_LABELS, _DETAIL_LABELS = ("FATAL:", "PANIC:", "치명적오류:", "손상:"), ("DETAIL:", "HINT:", "상세정보:", "힌트:")
@@ -261,9 +263,18 @@ class PostgresServer:
             with anyio.move_on_after(timeout):
                 async with anyio.create_task_group() as tasks:
                     tasks.start_soon(self._terminate_shutdown_blockers, tasks.cancel_scope)
+                    tasks.start_soon(self._terminate_late_connections, self._process.pid)
                     await self._process.wait()
                     tasks.cancel_scope.cancel()
         await self.kill()
+
+    async def _terminate_late_connections(self, postmaster: int) -> None:
+        while True:
+            await anyio.sleep(LATE_CONNECTION_POLL_SECONDS)
+            titles = {pid: _process_title(pid) for pid in self.paths.cgroup.pids()}
+            for pid in find_late_connections(titles, postmaster):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGTERM)
 
     async def _terminate_shutdown_blockers(self, wait: anyio.CancelScope) -> None:
         """Terminate processes that delay a shutdown without protecting a commit.
