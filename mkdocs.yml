@@ -79,6 +79,7 @@ nav:
           - guides/postgresql-backup.md
           - guides/postgresql-configuration.md
           - guides/postgresql-pooler.md
+          - guides/postgresql-slots.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md
@@ -160,6 +161,7 @@ nav:
           - development/architecture/power-loss.md
           - development/architecture/replicated-write.md
           - development/architecture/postgresql-rewind.md
+          - development/architecture/postgresql-slots.md
           - development/architecture/directories.md
           - development/architecture/farms.md
           - development/architecture/comparison.md

@@ -105,6 +105,7 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys postgresql pooler db --set default_pool_size=40 --pause-timeout 10s",
         "hasys postgresql pooler db --remove",
     ],
+    "postgresql slots": ["hasys postgresql slots db", "hasys postgresql slots db -o json"],
     "postgresql status": ["hasys postgresql status db", "hasys postgresql status -o json"],
     "postgresql replication": [
         "hasys postgresql replication db --mode quorum",

@@ -588,15 +588,33 @@ _REASONS = (
     ),
     EventReason(
         "SlotsLost", W, "{resource} on {node} lost replication slots: {cause}",
-        meaning="Replication slots exist only on the server where they were created. They did not survive a "
-        "switchover or failover, or PostgreSQL invalidated them to protect the WAL disk.",
+        meaning="The new primary had no usable copy of these slots, PostgreSQL invalidated them to protect the WAL "
+        "disk, or a consumer is so far ahead after a failover that it may skip changes.",
         advice="Create each slot again and resynchronize its consumer, which has missed changes.",
     ),
     EventReason(
         "SlotsRecreated", W, "{resource} on {node} recreated physical replication slots: {cause}",
-        meaning="After a switchover or failover, the new primary created the physical slots of the former primary.",
+        meaning="The new primary had no copy of these physical slots, so it created them at its current position.",
         advice="Check that each consumer has reconnected through the virtual address. Drop a slot that has no "
         "consumer, because it retains WAL.",
+    ),
+    EventReason(
+        "SlotsCopied", N, "{resource} on {node} restarts to load its copies of logical replication slots: {cause}",
+        meaning="PostgreSQL loads a copied slot only when it starts. The standby restarts once for new logical slots, "
+        "so that a failover does not have to.",
+    ),
+    EventReason(
+        "SlotConsumerAhead", W, "{resource} on {node} has a logical consumer that is ahead of it: {cause}",
+        meaning="The consumer misses no change. It may have received transactions that the former primary never "
+        "acknowledged, and that the database no longer contains.",
+        advice="Compare the consumer's most recent data with the database. With PostgreSQL 17 or later, the slot "
+        "option `failover` prevents this.",
+    ),
+    EventReason(
+        "WalRetentionEnded", W, "{resource} on {node} no longer retains WAL for a replica: {cause}",
+        meaning="hasys dropped the replication slot of a replica to protect the primary. If the replica needs WAL "
+        "that is gone when it returns, hasys clones it again.",
+        advice="Bring the replica back, or remove its node from the group.",
     ),
     EventReason(
         "SettingsChanged", N, "the configuration of {resource} was changed on {node}: {cause}",

@@ -2544,6 +2544,7 @@ class PostgreSQLReplica(_message.Message):
     ARCHIVER_FIELD_NUMBER: _builtins.int
     STANDBYS_FIELD_NUMBER: _builtins.int
     CONFIG_FIELD_NUMBER: _builtins.int
+    SLOTS_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
     timeline: _builtins.int
     position: _builtins.int
@@ -2559,6 +2560,10 @@ class PostgreSQLReplica(_message.Message):
     @_builtins.property
     def config(self) -> Global___PostgreSQLConfig: ...
     @_builtins.property
+    def slots(self) -> _containers.RepeatedCompositeFieldContainer[Global___PostgreSQLSlot]:
+        """The primary reports its slots. A standby reports its copies of the user's slots."""
+
+    @_builtins.property
     def backup(self) -> Global___PostgreSQLBackupStatus:
         """Set if the database has `spec.backup`."""
 
@@ -2571,11 +2576,12 @@ class PostgreSQLReplica(_message.Message):
         archiver: Global___PostgreSQLArchiver | None = ...,
         standbys: _abc.Mapping[_builtins.str, Global___PostgreSQLLag] | None = ...,
         config: Global___PostgreSQLConfig | None = ...,
+        slots: _abc.Iterable[Global___PostgreSQLSlot] | None = ...,
         backup: Global___PostgreSQLBackupStatus | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "position", b"position", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "position", b"position", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2775,6 +2781,63 @@ class PostgreSQLConfig(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PostgreSQLConfig: _TypeAlias = PostgreSQLConfig  # noqa: Y015
+
+@_typing.final
+class PostgreSQLSlot(_message.Message):
+    """Holds the state of a PostgreSQL replication slot. For a copy on a standby, only `name` and `problem` are set."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    TYPE_FIELD_NUMBER: _builtins.int
+    DATABASE_FIELD_NUMBER: _builtins.int
+    ACTIVE_FIELD_NUMBER: _builtins.int
+    RETAINED_BYTES_FIELD_NUMBER: _builtins.int
+    FAILOVER_FIELD_NUMBER: _builtins.int
+    MEMBER_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
+    ARCHIVE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    type: _builtins.str
+    """physical | logical"""
+    database: _builtins.str
+    """The database of a logical slot."""
+    active: _builtins.bool
+    """A consumer is connected."""
+    retained_bytes: _builtins.int
+    """The WAL that the slot retains, rounded."""
+    failover: _builtins.bool
+    """The slot has the failover option of PostgreSQL 17 and later."""
+    member: _builtins.str
+    """For a slot that hasys owns: the node whose replica uses it."""
+    problem: _builtins.str
+    """Why the slot is unusable, or would not survive a move to this standby."""
+    archive: _builtins.bool
+    """hasys owns the slot, which retains WAL until it is archived."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        type: _builtins.str = ...,
+        database: _builtins.str = ...,
+        active: _builtins.bool = ...,
+        retained_bytes: _builtins.int = ...,
+        failover: _builtins.bool = ...,
+        member: _builtins.str = ...,
+        problem: _builtins.str = ...,
+        archive: _builtins.bool = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "archive", b"archive", "codes", b"codes", "database", b"database", "failover", b"failover", "member", b"member", "name", b"name", "problem", b"problem", "retained_bytes", b"retained_bytes", "type", b"type"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLSlot: _TypeAlias = PostgreSQLSlot  # noqa: Y015
 
 @_typing.final
 class PostgreSQLArchiver(_message.Message):

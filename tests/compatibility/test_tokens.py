@@ -34,7 +34,8 @@ from hasys.placement.decision import Event
 from hasys.placement.operations import DRILL_COMMAND_PREFIX
 from hasys.resources.dns_name import dns_query_and_update_client
 from hasys.resources.load_balancer.driver import DRAINING_MESSAGE
-from hasys.resources.postgresql import control_data, remote_primary_queries, settings, user_replication_slot_tracker
+from hasys.resources.postgresql import control_data, remote_primary_queries, settings
+from hasys.resources.postgresql.slots import inventory, slot
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import render_drop_in
 from hasys.v1 import objects_pb2 as pb
 
@@ -59,7 +60,8 @@ from hasys.v1 import objects_pb2 as pb
         (drbd_volume_config.SPLIT_BRAIN, "split brain"),
         (settings._START_CONF_MARKER, "# hasys starts and stops this cluster"),
         (settings._WAS_MANUAL, "# previous mode: manual\n"),
-        (user_replication_slot_tracker._COMMENT_PREFIX, "hasys slots: "),
+        (inventory._COMMENT_PREFIX, "hasys slots: "),
+        (slot.MEMBER_PREFIX, "hasys_member_"),
         (remote_primary_queries.RELEASE_REQUEST_PREFIX, "hasys leaves: "),
     ],
 )

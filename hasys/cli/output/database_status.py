@@ -11,6 +11,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.cli.output.database_backups import describe_backups
 from hasys.cli.output.database_config import describe_configuration
+from hasys.cli.output.database_slots import describe_slots
 from hasys.cli.output.printing import make_table, make_time_formatter
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import join_texts, msg
@@ -116,5 +117,6 @@ _SUMMARIES: Sequence[Callable[[api.DatabaseView], Iterator[str]]] = (
     _describe_archive,
     describe_backups,
     describe_configuration,
+    describe_slots,
 )  # fmt: skip
 """The functions that yield the lines below the table."""

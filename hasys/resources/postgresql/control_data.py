@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, replace
@@ -196,12 +195,6 @@ def remove_signal_files(cluster: PostgresCluster) -> None:
     """Let the data start as a primary. ``pg_rewind`` needs single-user recovery, which a standby cannot do."""
     for name in ("standby.signal", "recovery.signal"):
         (cluster.data / name).unlink(missing_ok=True)
-
-
-def drop_slots(cluster: PostgresCluster) -> None:
-    """Remove the replication slots of a former primary, as a rewind does. Their consumers use the new primary."""
-    for slot in (cluster.data / "pg_replslot").iterdir():
-        shutil.rmtree(slot)
 
 
 def history_files(cluster: PostgresCluster) -> dict[int, Path]:

@@ -29,6 +29,8 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, Repl
 from hasys.resources.postgresql.primary_connection_probe import wait_until_unreachable
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import ROLE, scram_verifier
+from hasys.resources.postgresql.slots import takeover
+from hasys.resources.postgresql.slots.primary import maintain_primary_slots
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 from hasys.resources.postgresql.synchronous_replication import SyncReplication
@@ -76,6 +78,7 @@ class PrimaryRole:
         if not adopted:
             context.write_probe.reset()  # The results concern an earlier server.
             await self._wait_for_permit()
+            await takeover.install_staged_slots(context)
             await self._start_as_standby(hosts)
             if is_unproven := context.node in record.standbys:
                 await catch_up_and_claim(context, self._store, peers(), _FAST_REPLAY_SETTINGS)
@@ -97,6 +100,7 @@ class PrimaryRole:
             tasks.start_soon(context.write_probe.watch, self._on_write_probe_change)
             tasks.start_soon(fail_when_unreachable)
             tasks.start_soon(refresh_primary_config_forever, context)
+            tasks.start_soon(maintain_primary_slots, context, peers)
             try:
                 await self._serve_as_primary(peers, allow_alone, adopted=adopted)
             except Exception as e:
@@ -353,6 +357,7 @@ class PrimaryRole:
         await context.cluster.threads.run(
             control_data.set_marker, context.cluster, ReplicaMarkerKind.PRIMARY, new_timeline
         )
+        await takeover.stop_native_sync(context)
         await self._wait_for_permit()
         await context.server.session.query("select pg_promote(false)")  # Its own wait polls only ten times a second.
         with anyio.move_on_after(PROMOTE_TIMEOUT_SECONDS):
@@ -371,6 +376,7 @@ class PrimaryRole:
                     expected=new_timeline,
                 )
             )
+        await takeover.take_over_slots(context, new_timeline)
         min_position = await self._sync_names.emit_wal_record()
         await update_record_with_retry(self._store, Lead(new_timeline, control.system_id, min_position))
         context.set_state(ReplicaState.PROMOTING, timeline=new_timeline, position=min_position)

@@ -68,6 +68,8 @@ select json_build_object(
   'locales', (select json_agg(distinct name) from pg_database, lateral (values (datcollate), (datctype)) as l (name)),
   'asynchronous', exists (select from pg_db_role_setting, unnest(setconfig) as setting
     where setting ~* '^synchronous_commit=(off|local|false|no|0)$'),
+  'slots', (select coalesce(json_agg(slot_name), '[]') from pg_replication_slots
+    where not temporary and wal_status is distinct from 'lost'),
   'files', (select json_agg(name) from pg_ls_dir('.') as name))
 from here
 """
@@ -105,6 +107,8 @@ class UpstreamState:
     """Whether a role or a database has a ``synchronous_commit`` setting that does not wait for the standby."""
     files: frozenset[str] = frozenset()
     """The names at the top level of the primary's data directory."""
+    slots: frozenset[str] = frozenset()
+    """The names of the primary's valid replication slots."""
 
 
 async def query_state(
@@ -244,6 +248,7 @@ def _parse_state(reply: Mapping[str, Any]) -> UpstreamState:
         locales=tuple(reply["locales"]),
         has_asynchronous_commits=bool(reply["asynchronous"]),
         files=frozenset(reply["files"]),
+        slots=frozenset(reply["slots"]),
     )
 
 

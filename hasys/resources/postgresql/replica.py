@@ -39,6 +39,7 @@ from hasys.resources.postgresql.required_settings import required_by_spec
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
 from hasys.resources.postgresql.side_tasks import run_with_side_tasks
+from hasys.resources.postgresql.slots.files import remove_managed_slots
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.resources.postgresql.standby import StandbyRole
 from hasys.resources.postgresql.standby_backup_session import BaseBackup
@@ -255,6 +256,7 @@ class PostgresReplica:
         await context.server.kill()  # Unlike stop(), this does not tolerate processes that hang in the kernel.
         await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
         await context.cluster.threads.run(unlogged_table_preservation.restore_init_forks, context.cluster)
+        await context.cluster.threads.run(partial(remove_managed_slots, context.cluster, is_primary=was_primary))
         is_restore = await context.cluster.threads.run((context.cluster.data / "recovery.signal").exists)
         if was_primary and not is_restore:  # Opening a restore would end its recovery early.
             await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)

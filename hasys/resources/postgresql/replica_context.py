@@ -16,6 +16,7 @@ from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.replica_details import ReplicaDetails
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ManagedConfig
+from hasys.resources.postgresql.slots.files import StagedSlots
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -37,6 +38,7 @@ class ReplicaContext:
     """Return the latest spec that this node knows."""
     status: ReplicaStatus = field(default_factory=ReplicaStatus)
     details: ReplicaDetails = field(default_factory=ReplicaDetails)
+    staged_slots: StagedSlots = field(default_factory=StagedSlots)
 
     @cached_property
     def backups(self) -> BackupState:

@@ -35,6 +35,7 @@ from hasys.resources.postgresql.atomic_file_io import (
     write_file,
 )
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME, PostgresCluster
+from hasys.resources.postgresql.slots.awaited_standbys import AwaitedStandbys
 
 if TYPE_CHECKING:
     from hasys.resources.postgresql.required_settings import RequiredSetting
@@ -56,6 +57,8 @@ _STANDBY_TIMING = {
 """The timing of a standby. On a primary these settings govern the user's subscriptions, so they are not applied."""
 _NO_LONGER_FORCED = ("wal_keep_size", "max_slot_wal_keep_size", "wal_sender_timeout", *_STANDBY_TIMING)
 """The settings that earlier releases wrote to the persistent file."""
+_SLOT_SETTINGS = ("hot_standby_feedback", "sync_replication_slots", "synchronized_standby_slots")
+"""Settings that hasys needs in one role only, so it does not erase a value that was set with ``ALTER SYSTEM``."""
 _TLS_SETTINGS = ("ssl", "ssl_cert_file", "ssl_key_file")
 DEFAULT_WAL_SENDERS = 10
 """PostgreSQL's default number of WAL senders. A clone uses two of them."""
@@ -105,6 +108,7 @@ class ManagedConfig:
     """A function that returns the hosts of the other replicas. A standby admits them for a failover in quorum mode."""
     _edit_lock: threading.RLock = field(default_factory=threading.RLock, repr=False, compare=False)
     """Serializes the edits of the user's files, which the role and the sharing of the configuration both make."""
+    awaited_standbys: AwaitedStandbys = field(default_factory=AwaitedStandbys, compare=False)
 
     @property
     def node_file(self) -> Path:
@@ -150,6 +154,7 @@ class ManagedConfig:
         return (
             f"host={host} port={self.cluster.port} user={ROLE} passfile={_quote(self._password_file, chr(92))} "
             f"application_name={node} sslmode=require channel_binding=require connect_timeout=3 "
+            f"dbname={DATABASE} "  # PostgreSQL's slot synchronization needs a database.
             "options='-c wal_sender_timeout=5s'"  # Only for this connection. Other consumers may need longer.
         )
 
@@ -163,7 +168,8 @@ class ManagedConfig:
 
     def write_primary_settings(self, standby_names: str) -> None:
         """Replace the runtime settings with those of a primary whose commits wait for ``standby_names``."""
-        self._write_runtime_settings({"synchronous_standby_names": standby_names})
+        slot_settings = self.awaited_standbys.settings(self.cluster.version, standby_names)
+        self._write_runtime_settings({"synchronous_standby_names": standby_names, **slot_settings})
 
     def _write_runtime_settings(self, settings: dict[str, str]) -> None:
         if _TIMELINE_SETTING not in settings and (
@@ -206,7 +212,7 @@ class ManagedConfig:
         """Return the hasys settings that someone has set with ``ALTER SYSTEM``, which overrides every other file."""
         managed = set(re.findall(r"^(\w+) = ", f"{read_file(self.persistent_file)}{self.read_runtime_file()}", re.M))
         altered = (line.partition("=")[0].strip() for line in read_file(self._auto_conf).splitlines())
-        return [name for name in altered if name in managed and name not in _NO_LONGER_FORCED]
+        return [name for name in altered if name in managed and name not in (*_NO_LONGER_FORCED, *_SLOT_SETTINGS)]
 
     def forced_names(self, *, in_any_role: bool = False) -> set[str]:
         """Return the settings for which hasys accepts no value of the user.

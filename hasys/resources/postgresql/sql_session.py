@@ -64,13 +64,16 @@ def _error_types() -> tuple[type[Exception], ...]:
 class Session:
     """A connection that is opened on demand, and reopened after every error."""
 
-    def __init__(self, cluster: PostgresCluster, *, synchronous: bool = False, server_defaults: bool = False) -> None:
+    def __init__(
+        self, cluster: PostgresCluster, *, synchronous: bool = False, server_defaults: bool = False, database: str = ""
+    ) -> None:
         """Create the session without connecting.
 
         If ``synchronous`` is true, commits wait for the synchronous standby like those of clients. Otherwise they are
-        flushed only locally. If ``server_defaults`` is true, the session overrides no settings.
+        flushed only locally. If ``server_defaults`` is true, the session overrides no settings. ``database`` selects
+        another database than the one that hasys normally uses.
         """
-        self._cluster = cluster
+        self._cluster, self._database = cluster, database
         self.role = ROLE
         self._settings = (
             {**_BASE_SETTINGS, "synchronous_commit": "on" if synchronous else "local"} if not server_defaults else {}
@@ -112,9 +115,9 @@ class Session:
         if self._connection is not None and not self._connection.is_closed():
             return
         try:
-            self._connection = await self._connect(DATABASE)
+            self._connection = await self._connect(self._database or DATABASE)
         except _asyncpg().PostgresError as e:
-            if e.sqlstate not in _NO_DATABASE_SQLSTATES:
+            if self._database or e.sqlstate not in _NO_DATABASE_SQLSTATES:
                 raise
             self._connection = await self._connect(FALLBACK_DATABASE)
 

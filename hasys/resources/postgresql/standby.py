@@ -11,7 +11,7 @@ from typing import NoReturn
 
 import anyio
 
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import (
@@ -43,6 +43,9 @@ from hasys.resources.postgresql.replication_decisions import (
     is_wal_removed,
 )
 from hasys.resources.postgresql.server import find_postmasters
+from hasys.resources.postgresql.side_tasks import run_with_side_tasks
+from hasys.resources.postgresql.slots.files import remove_all_slots
+from hasys.resources.postgresql.slots.standby import StandbySlots
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 
@@ -105,6 +108,9 @@ class StandbyRole:
         self, context: ReplicaContext, store: ReplicaRecordStore, get_primary: Callable[[], Peer | None]
     ) -> None:
         self._context, self._store, self._get_primary = context, store, get_primary
+        self._slots = StandbySlots(context, get_primary)
+        self._slot_settings: dict[str, str] = {}
+        """The settings for the slots that were last written."""
         self._failed_starts = 0
         self._receiver_pid = 0
         self._accepted_pid = 0
@@ -136,8 +142,11 @@ class StandbyRole:
         A start that fails for another reason must not trigger a second rebuild.
         """
 
-    async def run(self) -> NoReturn:
+    async def run(self) -> None:
         """Follow the primary until cancelled. Raise ``PermanentError`` if the replica is broken."""
+        await run_with_side_tasks(self._follow, [self._slots.run])
+
+    async def _follow(self) -> NoReturn:
         while True:
             peer = self._get_primary()
             try:
@@ -235,7 +244,8 @@ class StandbyRole:
         cluster = self._context.cluster
         await cluster.threads.run(data_directories.create_tablespace_dirs, cluster, primary.tablespaces)
         if marker.note is ReplicaMarkerKind.PRIMARY:
-            await cluster.threads.run(control_data.drop_slots, cluster)
+            await cluster.threads.run(remove_all_slots, cluster)
+        await self._slots.stage_all(peer, primary)
         await self._start_standby_server(peer)
 
     async def _quarantine_diverged_data(
@@ -370,6 +380,7 @@ class StandbyRole:
             )
         self._wal_removed, self._rebuilt = False, True
         await context.config_sharing.receive_from(peer, after_clone=True)
+        await self._slots.stage_all(peer, primary)
         await self._start_standby_server(peer)
 
     async def _start_standby_server(self, peer: Peer) -> None:
@@ -377,6 +388,7 @@ class StandbyRole:
         context.set_state(ReplicaState.STARTING)
         self._may_have_marker, self._recovery_activity = True, ("", 0.0)
         await context.cluster.threads.run(self._write_standby_config_files)
+        await self._slots.install_staged()
         self._set_upstream(peer, recovery_target_timeline="latest")
         await context.server.start()
         self._streamed_at = anyio.current_time()
@@ -394,7 +406,8 @@ class StandbyRole:
         context = self._context
         host = "" if peer is None or peer.is_sealed else peer.host
         conninfo = host and context.settings.primary_conninfo(host, context.node, context.password)
-        context.settings.write_standby_settings(primary_conninfo=conninfo, **settings)
+        self._slot_settings = self._slots.settings() if peer else {}
+        context.settings.write_standby_settings(primary_conninfo=conninfo, **self._slot_settings, **settings)
         context.server.reload()
         self._followed_peer = peer
 
@@ -408,6 +421,8 @@ class StandbyRole:
                 return
             self._set_upstream(peer)
             self._config_checked_at = -config_maintenance.CHECK_SECONDS  # An error may block the reload.
+        elif peer is not None and self._slots.settings() != self._slot_settings:
+            self._set_upstream(peer)
         if not await context.server.wait_until_ready(self._on_recovery_activity, RECHECK_SECONDS):
             await self._stop_if_recovery_is_stuck(peer)
             self._streamed_at = anyio.current_time()  # Nothing can stream yet.
@@ -468,7 +483,9 @@ class StandbyRole:
                 else ""
             )
             message = (
-                (message or self._config_error or self._library_warning)
+                join_texts(
+                    "; ", filter(None, (message or self._config_error or self._library_warning, self._slots.warning))
+                )
                 if is_streaming
                 else msg("postgresql.primary_not_responding", "the primary is not responding")
             )
@@ -520,6 +537,7 @@ class StandbyRole:
         if peer is None or control is None:
             return
         primary = await remote_primary_queries.query_state(context.cluster, peer, context.node, context.password)
+        self._slots.observe_primary(primary)
         if needed := self._awaited_wal_segment_start(primary.segment_size):
             primary = await remote_primary_queries.query_state(
                 context.cluster, peer, context.node, context.password, position=needed
@@ -558,6 +576,7 @@ class StandbyRole:
             if self._store.record.partner == context.node:
                 return  # The synchronous standby may be needed for a failover.
             raise
+        self._slots.observe_primary(primary)
         self._wal_removed = is_wal_removed(position, primary)
         if self._wal_removed or not is_ancestor(timeline, replayed, primary):
             if await self._request_permission_to_modify(peer, primary):

@@ -41,7 +41,6 @@ from hasys.resources.postgresql.standby_selection import (
     select_standbys,
 )
 from hasys.resources.postgresql.synchronous_standby_names import PrimarySnapshot, SyncStandbyNames, format_standby_names
-from hasys.resources.postgresql.user_replication_slot_tracker import SlotTracker
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.2
@@ -67,8 +66,6 @@ RECONNECT_TIMEOUT_SECONDS = 30.0
 """The time within which a busy server must answer again."""
 ACCESS_CHECK_SECONDS = 10.0
 """The interval between checks that the other replicas can log in."""
-SLOT_CHECK_SECONDS = 1.0
-"""The interval between checks of the replication slots."""
 
 
 class SyncReplication:
@@ -107,7 +104,6 @@ class SyncReplication:
         self._next_access_check = 0.0
         self._config_error = ""
         """The error in the user's configuration, if there is one."""
-        self._slots, self._next_slot_check = SlotTracker(context.server.session, context.record_event), 0.0
         self._commit_wait = CommitWaitTracker()
         sync_names.on_snapshot = self._track_commit_wait
 
@@ -153,10 +149,6 @@ class SyncReplication:
                     await self._repair_drift(snapshot)
             elif not self._superseded:
                 await self._reconcile_standbys(snapshot, anyio.current_time())
-            if anyio.current_time() >= self._next_slot_check and not self._superseded:
-                self._next_slot_check = anyio.current_time() + SLOT_CHECK_SECONDS
-                with suppress(QueryFailed):  # The next snapshot shows whether the server has failed.
-                    await self._slots.reconcile(self._context.status.timeline)
             self._report_replication_status(snapshot)
             await anyio.sleep(POLL_SECONDS)
 
@@ -401,8 +393,6 @@ class SyncReplication:
                 "postgresql.archiving_fails",
                 "archive_command is failing, so WAL will accumulate until the disk is full; see the PostgreSQL log",
             )
-        if self._slots.warning:
-            message = concat(message, "; ", self._slots.warning) if message else self._slots.warning
         if not self.standbys.is_synchronous and not self._allow_alone:
             message, state = (
                 msg(

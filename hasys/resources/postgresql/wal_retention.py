@@ -20,6 +20,19 @@ class WalSpace:
     usable: int
     """The free space plus the size of pg_wal. The sum does not shrink when WAL accumulates."""
 
+    @property
+    def slot_limit(self) -> int:
+        """The number of bytes that a slot of the user may retain by default."""
+        return self.usable * 3 // 4
+
+    @property
+    def member_slot_limit(self) -> int:
+        """The number of bytes that may be retained for an absent replica, whatever the user's settings allow.
+
+        The limit is lower, because a replica that loses its WAL is simply cloned again.
+        """
+        return self.usable // 2
+
 
 def measure_wal_space(data: Path) -> WalSpace:
     """Measure the file system of pg_wal, which may differ from the data directory's. Raise ``OSError`` on failure."""
@@ -41,7 +54,7 @@ def default_settings(space: WalSpace) -> dict[str, str]:
     keep = min(max(space.total // 10, MIN_KEEP_BYTES), space.usable // 4)
     return {
         "wal_keep_size": _format_megabytes(keep),
-        "max_slot_wal_keep_size": _format_megabytes(space.usable * 3 // 4),
+        "max_slot_wal_keep_size": _format_megabytes(space.slot_limit),
     }
 
 

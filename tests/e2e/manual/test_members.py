@@ -152,7 +152,9 @@ def test_servers_with_databases_are_replaced_while_working_and_after_a_failure(s
     # Nothing keeps WAL for the old server, or admits it.
     servers["n1"].power_off()
     for name in ("n2", "n4"):
-        assert servers.wait_success(name, f"{PSQL} 'select count(*) from pg_replication_slots'").split() == ["0"]
+        other = "n4" if name == "n2" else "n2"
+        slots = f"{PSQL} 'select array_agg(slot_name) from pg_replication_slots'"
+        servers.wait_success(name, f"{slots} | grep -Fx '{{hasys_member_{other}}}'")
         servers.wait_success(name, "! grep -rF 192.0.2.11 /etc/postgresql")
     for group in ("db", "crm"):
         servers.wait_redundant(group, "n2")

@@ -8,6 +8,7 @@ import click
 
 SUBCOMMANDS = (
     "backup",
+    "slots",
     "status",
     "replication",
     "config",

@@ -10,9 +10,10 @@ from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.backup.archive_repair import mark_archived
 from hasys.resources.postgresql.control_data import format_lsn
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.slots.slot import ARCHIVE_SLOT
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
-SLOT_NAME = "hasys_archive"
+SLOT_NAME = ARCHIVE_SLOT
 END_OF_WAL = (1 << 63) - 1
 """A position that PostgreSQL replaces with the current one when it advances a slot."""
 _NO_FREE_SLOT_SQLSTATES = ("53400", "55000")

@@ -306,20 +306,6 @@ async def test_machine_clone_that_was_used_independently_is_not_overwritten() ->
         )
 
 
-async def test_former_primary_rejoins_without_its_replication_slots(env: Environment) -> None:
-    """The slots would retain WAL and dead rows needlessly, and stop PostgreSQL 17 from syncing the new primary's
-    slots.
-    """
-    primary, sync_standby = env.primary, env.sync_standby
-    await primary.query("select pg_create_physical_replication_slot('own', true)")
-    await primary.stop()
-    await env.promote(sync_standby)
-    await primary.start_standby()
-    await env.wait_until(lambda: primary.state in STREAMING)
-    assert ReplicaState.REWINDING not in primary.states
-    assert await primary.query_value("select count(*) from pg_replication_slots") == 0
-
-
 @pytest.mark.deep
 async def test_wal_directory_stays_on_its_own_disk_when_a_clone_fails_and_is_retried(env: Environment) -> None:
     async_standby = env.async_standby

@@ -14,7 +14,6 @@ from hasys.resources.postgresql import (
     config_maintenance,
     fast_shutdown_blockers,
     former_primary_wal_archiver,
-    synchronous_replication,
 )
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.settings import scram_verifier
@@ -26,7 +25,7 @@ from tests.integration.postgresql.kernel.environment import (
     Node,
     create_environment,
 )
-from tests.support.messages import ends_with_message, english, has_message
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 
@@ -152,32 +151,6 @@ async def test_a_logical_consumer_that_reads_nothing_does_not_hold_a_switchover(
             finally:
                 consumer.kill()
         assert ReplicaState.REWINDING not in first.states
-
-
-async def test_slots_are_reported_before_a_switchover_and_recreated_or_lost_after_it(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(synchronous_replication, "SLOT_CHECK_SECONDS", 0)
-    async with start_pair("wal_level = logical") as env:
-        first, second = env.nodes
-        for name in ("backup", "retired"):
-            await first.query("select from pg_create_physical_replication_slot($1, true)", name)
-        await first.query("select from pg_create_logical_replication_slot('earlier', 'pgoutput')")
-        await env.wait_until(
-            lambda: has_message(first.replica.status.message, "postgresql.logical_slots_at_risk", names="earlier")
-        )
-        await first.query("select from unnest(array['retired', 'earlier']) as name, pg_drop_replication_slot(name)")
-        await first.query("select from pg_create_logical_replication_slot('changes', 'pgoutput')")
-        await env.wait_until(
-            lambda: ends_with_message(first.replica.status.message, "postgresql.logical_slots_at_risk", names="changes")
-        )
-        assert not [reason for reason, _ in first.events if reason.startswith("Slots")]
-        await switch_over(env)
-        assert [event for event in second.events if event[0].startswith("Slots")] == [
-            ("SlotsRecreated", "backup"),
-            ("SlotsLost", english("postgresql.slots_lost", names="changes")),
-        ]
-        assert [row[0] for row in await second.query("select slot_name::text from pg_replication_slots")] == ["backup"]
 
 
 async def test_a_slot_that_loses_its_wal_is_reported() -> None:

@@ -29,6 +29,7 @@ QUERY_RESULT = {
     "size": 0,
     "asynchronous": False,
     "files": [],
+    "slots": [],
 }
 
 
