@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from rich.text import Text
+
 from hasys.api.schema.slot_survival import SlotSurvival, slot_survival
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
@@ -13,15 +15,15 @@ from hasys.v1 import api_pb2 as api
 COLUMNS = ("SLOT", "TYPE", "DATABASE", "CONNECTED", "RETAINED WAL", "COPIES", "SURVIVES FAILOVER", "MESSAGE")
 
 
-def slot_row(survival: SlotSurvival) -> Sequence[str]:
+def slot_row(survival: SlotSurvival) -> Sequence[str | Text]:
     slot = survival.slot
     return (
-        slot.name,
+        Text(slot.name),
         slot.type,
-        slot.database or "-",
+        Text(slot.database or "-"),
         "yes" if slot.active else "no",
         format_bytes(slot.retained_bytes),
-        ",".join(survival.copies) or "-",
+        Text(",".join(survival.copies) or "-"),
         {None: "-", True: "yes", False: "no"}[survival.survives],
         survival.message,
     )

@@ -14,6 +14,7 @@ from enum import StrEnum
 from google.protobuf.message import Message
 
 from hasys.api.schema.protobuf_time_conversion import seconds
+from hasys.api.schema.slot_survival import SlotSurvival, slot_survival
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -108,6 +109,17 @@ def _make_archiver_reader(value: Callable[[pb.PostgreSQLArchiver], float | None]
     """Return a reader for one value of each PostgreSQL server that archives WAL."""
     return _make_database_reader(
         lambda replica: None if replica.details.archiver.state in ("", "Off") else value(replica.details.archiver)
+    )
+
+
+def _make_slot_reader(value: Callable[[SlotSurvival], float | None]) -> SampleReader:
+    """Return a reader for one value of each replication slot of a PostgreSQL primary. None omits the sample."""
+    return lambda status: (
+        ((group.name, resource.name, survival.slot.name), float(result))
+        for group in status.groups
+        for resource in group.resources
+        for survival in slot_survival(resource.database)
+        if (result := value(survival)) is not None
     )
 
 
@@ -500,6 +512,20 @@ ALL_METRICS = (
         _DATABASE_LABELS,
         "0 if an error keeps the node's files and the shared configuration apart, else 1. Absent if it is not shared.",
         _make_database_reader(lambda r: not r.details.config.error if r.details.config.shared else None),
+    ),
+    Metric(
+        "hasys_postgresql_slot_retained_bytes",
+        G,
+        ("group", "database", "slot"),
+        "WAL that a replication slot retains on the primary.",
+        _make_slot_reader(lambda s: s.slot.retained_bytes),
+    ),
+    Metric(
+        "hasys_postgresql_slot_survives_failover",
+        G,
+        ("group", "database", "slot"),
+        "1 if every replica that can take over has a copy of the slot. Absent for the slots that hasys owns.",
+        _make_slot_reader(lambda s: s.survives),
     ),
     Metric(
         "hasys_server_ok",

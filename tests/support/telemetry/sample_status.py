@@ -36,6 +36,9 @@ def sample_status() -> api.StatusResponse:
         node="n1", state="Primary", details=pb.PostgreSQLReplica(timeline=2, position=5000, archiver=archiver)
     )
     database.replicas[0].details.config.CopyFrom(pb.PostgreSQLConfig(shared=True, pending_restart=["shared_buffers"]))
+    database.primary = "n1"
+    database.replicas[0].details.slots.add(name="reports", type="logical", retained_bytes=3_000_000)
+    database.replicas[0].details.slots.add(name="hasys_member_n2", type="physical", member="n2")
     database.replicas.add(node="n2", state="Unknown", lag=pb.PostgreSQLLag(flush_bytes=2000, time=duration(7)))
     balancer = group.resources.add(kind="LoadBalancer", name="shop", node="n1", state="Running")
     balancer.servers.update({"192.0.2.11:80": "", "192.0.2.12:80": "it drains"})

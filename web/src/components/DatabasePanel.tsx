@@ -65,6 +65,7 @@ function Replica({ replica }: { replica: DatabaseReplicaView }) {
         <b>{replica.node}</b> <span className="quiet small">{facts.filter(Boolean).join(' · ')}</span>
         <Archiver replica={replica} />
         <Configuration replica={replica} />
+        <Slots replica={replica} />
         {replica.message && <div className="small">{replica.message}</div>}
       </div>
       <Health condition={CONDITIONS[replica.state] ?? 'silent'}>{translateLabel(replica.state)}</Health>
@@ -77,10 +78,34 @@ function Configuration({ replica }: { replica: DatabaseReplicaView }) {
   const config = replica.details?.config
   if (!config) return null
   const pending =
-    config.pendingRestart.length > 0 && t('database.pendingRestart', { names: config.pendingRestart.join(', ') })
+    config.pendingRestart.length > 0 &&
+    t('database.pendingRestart', { names: config.pendingRestart.join(', ') })
   return [config.error, pending, ...config.warnings].filter(Boolean).map((line) => (
     <div key={String(line)} className="small warn">
       {line}
+    </div>
+  ))
+}
+
+/** List the user's slots for the primary, and the usable copies for a standby, whose message names the others. */
+function Slots({ replica }: { replica: DatabaseReplicaView }) {
+  const { t, bytes, translateLabel } = useI18n()
+  const slots = replica.details?.slots.filter((slot) => !slot.member && !slot.archive) ?? []
+  if (replica.state !== 'Primary') {
+    const names = slots.filter((slot) => !slot.type && !slot.problem).map((slot) => slot.name)
+    return (
+      names.length > 0 && (
+        <div className="small quiet">{t('database.slotCopies', { names: names.join(', ') })}</div>
+      )
+    )
+  }
+  return slots.map((slot) => (
+    <div key={slot.name} className={`small ${slot.problem ? 'warn' : 'quiet'}`}>
+      {[
+        t('database.slot', { name: slot.name, type: translateLabel(slot.type) }),
+        slot.active ? t('database.slotConnected') : t('database.slotDisconnected'),
+        slot.problem || t('database.slotRetains', { size: bytes(Number(slot.retainedBytes)) }),
+      ].join(' · ')}
     </div>
   ))
 }

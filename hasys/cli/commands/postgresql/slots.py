@@ -8,7 +8,7 @@ from hasys.api.client import Client
 from hasys.api.schema.slot_survival import slot_survival
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import GROUP
+from hasys.cli.name_completion import DATABASE
 from hasys.cli.output.database_slots import COLUMNS, slot_json, slot_row
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.model.coded_messages import msg
@@ -18,7 +18,7 @@ from hasys.workflows.postgresql_lookup import database_not_found_message, find_d
 
 
 @click.command()
-@click.argument("name", type=GROUP, metavar="GROUP")
+@click.argument("name", type=DATABASE, metavar="GROUP")
 @output_option("table", "json")
 @context_option
 def slots(name: str, output: str) -> None:

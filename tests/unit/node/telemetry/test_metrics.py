@@ -55,6 +55,11 @@ def test_database_metrics_omit_unknown_values() -> None:
     assert read_metric("hasys_postgresql_archiver_ok", sample_status()) == {("web", "pg", "n1"): 0.0}
 
 
+def test_slot_does_not_survive_without_a_replica_that_can_take_over() -> None:
+    assert read_metric("hasys_postgresql_slot_survives_failover", sample_status()) == {("web", "pg", "reports"): 0.0}
+    assert read_metric("hasys_postgresql_slot_retained_bytes", sample_status())["web", "pg", "reports"] == 3e6
+
+
 def is_known_series(name: str) -> bool:
     metric = BY_NAME.get(name)
     if metric is not None:
