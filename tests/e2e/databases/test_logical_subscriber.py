@@ -25,6 +25,7 @@ from tests.support.lab.instrumented import Cluster
 
 MOVES = int(os.environ.get("HASYS_MOVES", "50"))
 FAULTS = ("switchover", "switchover", "power", "power", "cut")
+INVENTORY = "select shobj_description(oid, 'pg_authid') from pg_roles where rolname = 'hasys'"
 AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups")
 
 
@@ -102,7 +103,12 @@ def test_subscriber_misses_no_change_across_random_switchovers_and_failovers() -
         until(lambda: would_survive(cluster), RECOVERY_SECONDS, "the standby to copy the slot")
         for number in range(MOVES):
             active, fault = cluster.wait_redundant("db", timeout=RECOVERY_SECONDS), rng.choice(FAULTS)
-            on_subscriber(f"alter subscription changes {rng.choice(('enable', 'enable', 'enable', 'disable'))}")
+            action = rng.choice(("enable", "enable", "enable", "disable"))
+            on_subscriber(f"alter subscription changes {action}")
+            if action == "enable":  # A connection in the last moment before a move causes a false warning.
+                until(
+                    lambda: '"unverified": {}' in writer.ask(INVENTORY), RECOVERY_SECONDS, "the subscriber to connect"
+                )
             writer.ask(f"create table scratch (n int); drop table scratch; comment on table t is '{number}'")
             writer.ask("vacuum pg_class, pg_attribute")
             wait_for_writes(writer)
@@ -125,6 +131,7 @@ def test_subscriber_misses_no_change_across_random_switchovers_and_failovers() -
             f"{dict(counts)}: {len(acknowledged)} acknowledged, {len(missed)} missed, {len(received - published)} extra"
         )
         assert not missed
+        print("\n".join(line for line in events.splitlines() if "Slot" in line))
         assert "SlotsLost" not in events
         assert received <= published or (DEFAULT_VERSION < NATIVE_SYNC_VERSION and "SlotConsumerAhead" in events)
         until(lambda: would_survive(cluster), RECOVERY_SECONDS, "the standby to report its copy")

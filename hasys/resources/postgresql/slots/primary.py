@@ -40,6 +40,11 @@ log = logging.getLogger(__name__)
 
 CHECK_SECONDS = 1.0
 """The interval between checks of the slots."""
+CONSUMER_CHECK_SECONDS = 0.2
+"""The interval while a consumer has not connected since a failover.
+
+If the group moves again before its connection is noticed, the next primary must assume that it was ahead.
+"""
 MEASURE_SECONDS = 10.0
 """The interval between measurements of the WAL disk."""
 REPORT_SECONDS = 30.0
@@ -67,6 +72,7 @@ class PrimarySlots:
         self._context, self._peers = context, peers
         self._timeline = context.status.timeline
         self._session = Session(context.cluster)
+        self._awaits_consumers = False
         self._members = MemberSlotPlanner()
         self._limit, self._measured_at = 0, -math.inf
         self._reported: list[pb.PostgreSQLSlot] = []
@@ -79,7 +85,7 @@ class PrimarySlots:
             while True:
                 with suppress(QueryFailed):  # Other tasks decide whether the server has failed.
                     await self._check()
-                await anyio.sleep(CHECK_SECONDS)
+                await anyio.sleep(CONSUMER_CHECK_SECONDS if self._awaits_consumers else CHECK_SECONDS)
         finally:
             self._session.close()
             self._context.settings.awaited_standbys.unavailable = set()
@@ -174,6 +180,7 @@ class PrimarySlots:
             for name, gap in stored.unverified.items()
             if name in slots and not await self._verify_consumer(slots[name], gap)
         }
+        self._awaits_consumers = bool(unverified)
         current = SlotInventory.of(self._timeline, slots.values(), unverified)
         if invalid := [name for name in current.invalid if name not in stored.invalid]:
             self._context.record_event(
