@@ -80,6 +80,7 @@ nav:
           - guides/postgresql-configuration.md
           - guides/postgresql-pooler.md
           - guides/postgresql-slots.md
+          - guides/postgresql-restore.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md

@@ -90,7 +90,7 @@ EXAMPLES: dict[str, list[str]] = {
     "rolling": ["hasys rolling -- sh -c 'apt-get update && apt-get -y upgrade'", "hasys rolling --reboot"],
     "cancel": ["hasys cancel OPERATION"],
     "what-if": ["hasys what-if", "hasys what-if n1 --interface eth0"],
-    "drill": ["hasys drill web --on n2"],
+    "drill": ["hasys drill web --on n2", "hasys drill db --from-backup"],
     "run": ["hasys run n2 -- df -h /srv"],
     "postgresql backup disable": ["hasys postgresql backup disable db"],
     "postgresql backup list": ["hasys postgresql backup list db", "hasys postgresql backup list db -o json"],
@@ -106,6 +106,10 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys postgresql pooler db --remove",
     ],
     "postgresql slots": ["hasys postgresql slots db", "hasys postgresql slots db -o json"],
+    "postgresql restore": [
+        "hasys postgresql restore db --time '2030-01-31 14:05:30'",
+        "hasys postgresql restore db --latest --dry-run",
+    ],
     "postgresql status": ["hasys postgresql status db", "hasys postgresql status -o json"],
     "postgresql replication": [
         "hasys postgresql replication db --mode quorum",

@@ -2,9 +2,10 @@
 
 ``clone DIRECTORY... --last A,B``
     Clone the directories, with one pass for each line on standard input. The files A and B are cloned last.
-``play DIRECTORY... --node NAME --groups A,B [--systemd]``
+``play DIRECTORY... --node NAME --groups A,B [--systemd] [--restored JSON]``
     Run the steps. Standard input carries a length and then the objects, and closing it ends the drill.
-    ``--systemd`` says that the groups contain systemd units.
+    ``--systemd`` says that the groups contain systemd units. ``--restored`` maps further directories to the
+    restored backups that replace them.
 ``remove DIRECTORY...``
     Remove the clones.
 
@@ -14,6 +15,7 @@ Every command takes ``--cgroup``, the cgroup to run in, and ``--folder``, an emp
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import select
 import signal
@@ -44,6 +46,7 @@ def main() -> int:
     parser.add_argument("do", choices=("clone", "play", "inside", "remove"))
     for option in ("--cgroup", "--folder", "--node", "--groups", "--last"):
         parser.add_argument(option, default="")
+    parser.add_argument("--restored", type=json.loads, default={})
     parser.add_argument("--systemd", action="store_true")
     parser.add_argument("directories", nargs="*")
     args = parser.parse_args()
@@ -112,7 +115,7 @@ def _run_sandbox(args: argparse.Namespace) -> int:
             os.kill(init_pid, signal.SIGKILL)
             os.waitpid(init_pid, 0)
             return 0
-        if ready or (shortage := _find_memory_or_disk_shortage(args.directories)):
+        if ready or (shortage := _find_memory_or_disk_shortage([*args.directories, *args.restored.values()])):
             os.kill(init_pid, signal.SIGKILL)
             os.waitpid(init_pid, 0)
             if ready:
@@ -166,7 +169,7 @@ def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_
         namespaces.set_parent_death_signal(signal.SIGKILL)
         namespaces.unshare(_SETUP_NAMESPACES & ~namespaces.NEWNS)
         namespaces.unshare_mounts()
-        sandbox.build(args.folder, args.directories)
+        sandbox.build(args.folder, args.directories, args.restored)
         namespaces.unshare(_USER_NAMESPACES)
         os.write(request_fd, b"?")
         os.read(reply_fd, 1)

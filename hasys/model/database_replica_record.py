@@ -182,7 +182,19 @@ class Claim:
     """
 
 
-Change = Begin | Lead | Pair | Seal | Claim
+@dataclass(frozen=True, slots=True)
+class Replace:
+    """A request to replace the database with restored data, which only the requesting node has.
+
+    The other replicas may no longer take over, and they quarantine the commits that the restored data lacks.
+    """
+
+    system: str
+    known: int
+    """The highest timeline in the WAL archive, which a new cluster has not allocated itself."""
+
+
+Change = Begin | Lead | Pair | Seal | Claim | Replace
 
 
 def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, generation: int) -> ReplicaRecord:
@@ -211,6 +223,17 @@ def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, g
             )
         )
     match change:
+        case Replace(system, known):
+            return replace(
+                record.without_standbys(),
+                system=system,
+                primary=node,
+                line=0,
+                floor=0,
+                number=max(record.number, known),
+                generation=record.generation + 1,
+                given_up=record.line or record.given_up,
+            )
         case Begin(known):
             updated = replace(record, number=max(record.number, known) + 1)
         case Lead(number, system, floor):

@@ -580,6 +580,16 @@ _REASONS = (
         "list` on that node shows the entry.",
     ),
     EventReason(
+        "DatabaseRestored", W, "{resource} on {node} was restored from a backup: {cause}",
+        meaning="An administrator replaced the database with `hasys postgresql restore`. The other replicas follow.",
+        no_advice="Nothing. The previous data is in the node's quarantine until you delete it.",
+    ),
+    EventReason(
+        "RestoreAbandoned", W, "the restore of {resource} on {node} was abandoned: {cause}",
+        meaning="The group was started on another node before the restored data was installed. That data is deleted.",
+        no_advice="Repeat `hasys postgresql restore` if you still need the restore.",
+    ),
+    EventReason(
         "CommitsDropped", W, "{resource} on {node} dropped its last commits: {cause}",
         meaning="The replica had commits that were still waiting for the synchronous standby. It now follows the new "
         "primary without them.",

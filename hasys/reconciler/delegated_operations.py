@@ -16,7 +16,7 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import executing_node_of
-from hasys.api.schema.operation_validation import drilled_groups
+from hasys.api.schema.operation_validation import drilled_groups, is_backup_drill
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
 from hasys.model.coded_messages import concat, msg
@@ -63,7 +63,7 @@ class CommandExecutor:
         report: Callable[[AgentReport], Awaitable[Sequence[str]]],
         restarter: ProcessRestarter,
         verify: Callable[[str], Awaitable[tuple[bool, str]]],
-        drill: Callable[[Sequence[str], float], Awaitable[pb.DrillReport]],
+        drill: Callable[[Sequence[str], float, bool], Awaitable[pb.DrillReport]],
         config_file: Path | None = None,
         rebuild: Callable[[RebuildRequest], Awaitable[None]] | None = None,
         handle_database_request: Callable[[DatabaseRequest], Awaitable[str]] | None = None,
@@ -71,7 +71,8 @@ class CommandExecutor:
         """Create the executor.
 
         ``verify`` compares all replicas of a group's directories and returns whether they are identical, with a report.
-        ``drill`` drills groups with a timeout in seconds. ``rebuild`` rebuilds replicas on this node.
+        ``drill`` drills groups with a timeout in seconds, from their backups if its last argument is true.
+        ``rebuild`` rebuilds replicas on this node.
         ``handle_database_request`` acts on a PostgreSQL replica of this node, and returns the output.
         """
         self._node = node
@@ -188,7 +189,9 @@ class CommandExecutor:
         """Run a drill, and store its report in the groups before the operation ends."""
         try:
             result = await self._drill(
-                drilled_groups(spec), spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS
+                drilled_groups(spec),
+                spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS,
+                is_backup_drill(spec),
             )
         except DrillInconclusive as e:
             return _build_result(str(e))

@@ -40,7 +40,7 @@ class DrillScheduler:
         self,
         node: str,
         cache: ObjectCache,
-        drill: Callable[[Sequence[str], float], Awaitable[pb.DrillReport]],
+        drill: Callable[[Sequence[str], float, bool], Awaitable[pb.DrillReport]],
         report: Callable[[AgentReport], Awaitable[Sequence[str]]],
         record_event: Callable[[str, Ref, int, str, float | None], None],
     ) -> None:
@@ -82,7 +82,8 @@ class DrillScheduler:
         name = group.metadata.name
         self._attempted_at[name] = time.time()
         try:
-            result = await self._drill([name], duration_field_seconds(group.spec.drill, "limit"))
+            schedule = group.spec.drill
+            result = await self._drill([name], duration_field_seconds(schedule, "limit"), schedule.from_backup)
             if not result.HasField("began"):
                 result.began.CopyFrom(event_time())
             await self._report(AgentReport(drills=(result,)))

@@ -23,12 +23,13 @@ from anyio.abc import Process
 
 from hasys.api.schema.kinds import kind_name, wrap
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_time_conversion import duration, event_time
+from hasys.api.schema.protobuf_time_conversion import duration, event_time, seconds
 from hasys.drill import agent_messages
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
+from hasys.reconciler.drill_backups import restore_backup
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaChangedDuringFreeze
 from hasys.reconciler.store_client import set_reported_prose
@@ -37,6 +38,7 @@ from hasys.resources.drill_behavior import drill_obstacle
 from hasys.resources.postgresql import standby_backup_session
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.resources.postgresql.standby_backup_session import BaseBackup
+from hasys.store.record_conversion import replica_record_of
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2
@@ -69,6 +71,8 @@ class Drill:
     report: pb.DrillReport
     clones: list[str] = field(default_factory=list)
     """All directories that are cloned."""
+    restored: list[pb.PostgreSQL] = field(default_factory=list)
+    """The databases that start from a backup instead of a clone."""
     scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
     abort_reason: str = ""
     """The reason why the drill was aborted, or ""."""
@@ -116,8 +120,10 @@ class DrillCoordinator:
             self._cgroup.kill()
             running.scope.cancel()
 
-    async def run(self, groups: Sequence[str], timeout: float) -> pb.DrillReport:
+    async def run(self, groups: Sequence[str], timeout: float, from_backup: bool = False) -> pb.DrillReport:
         """Run a drill to completion, clean up after it, and return its report.
+
+        With ``from_backup``, each database that has a backup repository starts from its latest backup.
 
         Raises ``Refused`` if the drill cannot run, and ``DrillInconclusive`` if it ended for a reason unrelated to the
         groups.
@@ -126,6 +132,7 @@ class DrillCoordinator:
             raise Refused(msg("agent.drill_busy", "another drill is running on {node}", node=self._node))
         async with self._lock:
             drill, result = self._prepare(groups), pb.DrillReport()
+            drill.restored = _find_databases_with_backups(drill) if from_backup else []
             self._running = drill
             try:
                 with drill.scope:
@@ -263,7 +270,9 @@ class DrillCoordinator:
     async def _run_with_timeout(self, drill: Drill, timeout: float) -> pb.DrillReport:
         """Run the drill and return its report. Raises :class:`HasysError` or ``OSError`` if it is inconclusive."""
         with anyio.move_on_after(timeout) as scope:
-            await self._execute(drill)
+            async with AsyncExitStack() as stack:
+                if (restored := await self._restore_backups(drill, stack)) is not None:
+                    await self._execute(drill, restored)
         timed_out = scope.cancelled_caught
         if timed_out and not drill.report.HasField("began"):
             raise Refused(
@@ -277,13 +286,29 @@ class DrillCoordinator:
         set_reported_prose(drill.report, trouble=trouble)
         return drill.report
 
-    async def _execute(self, drill: Drill) -> None:
-        """Clone the data, run the resources in the sandbox, and fill in the drill's report."""
+    async def _restore_backups(self, drill: Drill, stack: AsyncExitStack) -> dict[str, str] | None:
+        """Return the restored directory that replaces each directory of a replica, or None if a restore has failed."""
         await self._ready.wait()
+        restored: dict[str, str] = {}
+        for database in drill.restored:
+            if not drill.report.HasField("began"):  # A restore that is too slow fails the drill.
+                drill.report.began.CopyFrom(event_time())
+            records = self._cache.groups[database.metadata.group].status.copies
+            record = replica_record_of(records.get(database.metadata.name, pb.Copies()))
+            directories = await restore_backup(
+                database, await self._open_replica(database), record, drill.report, stack
+            )
+            if directories is None:
+                return None
+            restored |= {str(path): str(source) for path, source in directories.items()}
+        return restored
+
+    async def _execute(self, drill: Drill, restored: Mapping[str, str]) -> None:
+        """Clone the other data, run the resources in the sandbox, and fill in the drill's report."""
         databases = [
             (await self._open_replica(item.postgresql)).base_backup
             for item in drill.objects
-            if item.HasField("postgresql")
+            if item.HasField("postgresql") and item.postgresql not in drill.restored
         ]
         database_paths = [await database.directories() for database in databases]
         drill.clones += [*drill.directories, *(path for paths in database_paths for path in paths)]
@@ -292,11 +317,13 @@ class DrillCoordinator:
             await to_thread.run_sync(replace_file, self._clone_list, json.dumps(drill.clones).encode())
             ages = [await self._clone_directories(drill.directories)] if drill.directories else []
             ages += [await self._clone_database(*item) for item in zip(databases, database_paths, strict=True)]
-            drill.report.data_age.CopyFrom(duration(round(max(ages), 1)))
-        drill.report.began.CopyFrom(event_time())
+            drill.report.data_age.CopyFrom(duration(round(max(*ages, seconds(drill.report.data_age)), 1)))
+        if not drill.restored:
+            drill.report.began.CopyFrom(event_time())
         objects = api_pb2.ListResponse(objects=drill.objects).SerializeToString()
         systemd_flag = ["--systemd"] if any(item.HasField("systemd_unit") for item in drill.objects) else []
         arguments = ("--node", self._node, "--groups", ",".join(drill.groups), *systemd_flag)
+        arguments += ("--restored", json.dumps(restored)) if restored else ()
         async with self._spawn("play", drill.clones, *arguments) as process:
             assert process.stdin is not None
             await process.stdin.send(b"%d\n%s" % (len(objects), objects))
@@ -376,6 +403,20 @@ class DrillCoordinator:
                     process.kill()
                 await process.wait()
                 await process.aclose()
+
+
+def _find_databases_with_backups(drill: Drill) -> list[pb.PostgreSQL]:
+    """Return the databases of a drill that have a backup repository. Raises ``Refused`` if there is none."""
+    databases = [item.postgresql for item in drill.objects if item.postgresql.spec.HasField("backup")]
+    if not databases:
+        raise Refused(
+            msg(
+                "agent.drill_no_backups",
+                "{names} has no PostgreSQL database with backups; see 'hasys docs postgresql-restore'",
+                names=", ".join(drill.groups),
+            )
+        )
+    return databases
 
 
 def _make_clone_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:

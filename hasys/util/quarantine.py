@@ -15,7 +15,7 @@ import os
 import shutil
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
@@ -269,6 +269,32 @@ def copy_tree(source: Path, target: Path) -> None:
         raise
     partial.rename(target)
     sync_directory(target.parent)
+
+
+def can_link(source: Path, target: Path) -> bool:
+    """Return whether the two paths, which need not exist yet, are on the same file system."""
+    return len({_nearest_existing_ancestor(path).stat().st_dev for path in (source, target)}) == 1
+
+
+def link_tree(source: Path, target: Path, exclude: Collection[str] = ()) -> None:
+    """Durably fill the directory ``target`` with hard links to the files in ``source``, or else with copies.
+
+    The files are shared afterwards, so the caller must delete one of the trees before either is changed. ``exclude``
+    names entries of ``source`` to leave out. Raises ``OSError``.
+    """
+    if not target.exists():
+        status = source.stat()
+        target.mkdir(mode=status.st_mode & 0o777)
+        os.chown(target, status.st_uid, status.st_gid)
+    entries = [path for path in source.iterdir() if path.name not in exclude]
+    # A copy that outlived this process would write into the directory while the next attempt fills it.
+    copy = ("setpriv", "--pdeathsig=KILL", "cp", "--archive", "--remove-destination", "--target-directory", target)
+    if entries:
+        try:
+            _run(*copy, "--link", "--", *entries)
+        except OSError:
+            _run(*copy, "--reflink=auto", "--", *entries)
+    _sync_file_system(target)
 
 
 def _remove(path: Path) -> None:

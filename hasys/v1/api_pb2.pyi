@@ -926,6 +926,28 @@ class ChangeCopiesRequest(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class Replace(_message.Message):
+        """Makes the node's restored data the only authoritative replica. `known` is the highest timeline in the WAL archive."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        SYSTEM_FIELD_NUMBER: _builtins.int
+        KNOWN_FIELD_NUMBER: _builtins.int
+        system: _builtins.str
+        known: _builtins.int
+        def __init__(
+            self,
+            *,
+            system: _builtins.str = ...,
+            known: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["known", b"known", "system", b"system"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NODE_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
@@ -936,6 +958,7 @@ class ChangeCopiesRequest(_message.Message):
     PAIR_FIELD_NUMBER: _builtins.int
     SEAL_FIELD_NUMBER: _builtins.int
     CLAIM_FIELD_NUMBER: _builtins.int
+    REPLACE_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     group: _builtins.str
     name: _builtins.str
@@ -954,6 +977,8 @@ class ChangeCopiesRequest(_message.Message):
     def seal(self) -> Global___ChangeCopiesRequest.Seal: ...
     @_builtins.property
     def claim(self) -> Global___ChangeCopiesRequest.Claim: ...
+    @_builtins.property
+    def replace(self) -> Global___ChangeCopiesRequest.Replace: ...
     def __init__(
         self,
         *,
@@ -967,12 +992,13 @@ class ChangeCopiesRequest(_message.Message):
         pair: Global___ChangeCopiesRequest.Pair | None = ...,
         seal: Global___ChangeCopiesRequest.Seal | None = ...,
         claim: Global___ChangeCopiesRequest.Claim | None = ...,
+        replace: Global___ChangeCopiesRequest.Replace | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "lead", b"lead", "pair", b"pair", "seal", b"seal"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "lead", b"lead", "pair", b"pair", "replace", b"replace", "seal", b"seal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "epoch", b"epoch", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair", "seal", b"seal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "epoch", b"epoch", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair", "replace", b"replace", "seal", b"seal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair", "seal", "claim"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair", "seal", "claim", "replace"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 

@@ -396,6 +396,9 @@ class DrillSchedule(_message.Message):
 
     EVERY_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
+    FROM_BACKUP_FIELD_NUMBER: _builtins.int
+    from_backup: _builtins.bool
+    """Start each PostgreSQL database from its latest backup instead of a clone of the standby."""
     @_builtins.property
     def every(self) -> _duration_pb2.Duration:
         """The interval, counted from the start of the previous drill."""
@@ -409,10 +412,11 @@ class DrillSchedule(_message.Message):
         *,
         every: _duration_pb2.Duration | None = ...,
         limit: _duration_pb2.Duration | None = ...,
+        from_backup: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["every", b"every", "limit", b"limit"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["every", b"every", "limit", b"limit"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["every", b"every", "from_backup", b"from_backup", "limit", b"limit"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2546,6 +2550,7 @@ class PostgreSQLReplica(_message.Message):
     CONFIG_FIELD_NUMBER: _builtins.int
     SLOTS_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
+    RESTORE_FIELD_NUMBER: _builtins.int
     timeline: _builtins.int
     position: _builtins.int
     """The byte position up to which the WAL is on disk."""
@@ -2567,6 +2572,10 @@ class PostgreSQLReplica(_message.Message):
     def backup(self) -> Global___PostgreSQLBackupStatus:
         """Set if the database has `spec.backup`."""
 
+    @_builtins.property
+    def restore(self) -> Global___PostgreSQLRestore:
+        """Set while the node has an unfinished restore."""
+
     def __init__(
         self,
         *,
@@ -2578,10 +2587,11 @@ class PostgreSQLReplica(_message.Message):
         config: Global___PostgreSQLConfig | None = ...,
         slots: _abc.Iterable[Global___PostgreSQLSlot] | None = ...,
         backup: Global___PostgreSQLBackupStatus | None = ...,
+        restore: Global___PostgreSQLRestore | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "position", b"position", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archiver", b"archiver", "backup", b"backup", "config", b"config", "position", b"position", "restore", b"restore", "slots", b"slots", "standbys", b"standbys", "timeline", b"timeline", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2838,6 +2848,38 @@ class PostgreSQLSlot(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PostgreSQLSlot: _TypeAlias = PostgreSQLSlot  # noqa: Y015
+
+@_typing.final
+class PostgreSQLRestore(_message.Message):
+    """Holds the progress of `hasys postgresql restore` on one node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATE_FIELD_NUMBER: _builtins.int
+    BACKUP_FIELD_NUMBER: _builtins.int
+    REPLAYED_FIELD_NUMBER: _builtins.int
+    state: _builtins.str
+    """Restoring | Replaying | Prepared | Committed"""
+    backup: _builtins.str
+    """The label of the backup."""
+    @_builtins.property
+    def replayed(self) -> _timestamp_pb2.Timestamp:
+        """For Replaying: the time of the last replayed commit."""
+
+    def __init__(
+        self,
+        *,
+        state: _builtins.str = ...,
+        backup: _builtins.str = ...,
+        replayed: _timestamp_pb2.Timestamp | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["replayed", b"replayed"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "replayed", b"replayed", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PostgreSQLRestore: _TypeAlias = PostgreSQLRestore  # noqa: Y015
 
 @_typing.final
 class PostgreSQLArchiver(_message.Message):

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.operation_validation import FROM_BACKUP_OPTION
 from hasys.api.schema.prose_fields import get_prose
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
@@ -18,13 +20,21 @@ TIMEOUT_MARGIN_SECONDS = 60.0
 """Time beyond the drill's own limit that is allowed for cleaning up."""
 
 
-async def run_drill(cluster: Client, groups: Sequence[str], node: str, limit: float, reason: str) -> pb.DrillReport:
+async def run_drill(
+    cluster: Client, groups: Sequence[str], node: str, limit: float, reason: str, *, from_backup: bool = False
+) -> pb.DrillReport:
     """Test in a sandbox whether the groups would start on another node, and return the report of this drill.
 
     Raise ``Refused`` if the drill did not start or did not finish.
     """
     group = (await cluster.get("Group", groups[0])).group
     argv = ["hasys", "drill", *dict.fromkeys(groups)]
+    if from_backup:  # An agent of an earlier version would run the command as a program.
+        level = max(obj.cluster.status.level for obj in (await cluster.list("Cluster")).objects)
+        if level < cluster_level.POSTGRESQL_OPERATIONS:
+            feature = msg("feature.backup_drill", "a drill from a backup")
+            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.POSTGRESQL_OPERATIONS))
+        argv.append(FROM_BACKUP_OPTION)
     spec = pb.OperationSpec(
         type=pb.OperationSpec.Run, node=node or _default_drill_node(group), command=argv, reason=reason
     )

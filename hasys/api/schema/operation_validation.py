@@ -40,13 +40,20 @@ _TYPE_SPECIFIC_FIELDS: Mapping[
     "cancels": (pb.OperationSpec.Cancel,),
 }
 MAINTENANCE_TYPES = (pb.OperationSpec.StartMaintenance, pb.OperationSpec.EndMaintenance)
+FROM_BACKUP_OPTION = "--from-backup"
 _DRILL_COMMAND = ("hasys", "drill")
 _PROCESSES = ("store", "guard", "agent")
 
 
+def is_backup_drill(spec: pb.OperationSpec) -> bool:
+    """Return whether a ``hasys drill`` command starts the databases from their backups."""
+    return spec.command[-1:] == [FROM_BACKUP_OPTION]
+
+
 def drilled_groups(spec: pb.OperationSpec) -> tuple[str, ...]:
     """Return the groups named by a ``hasys drill`` command, which the agent runs itself, or () for other commands."""
-    groups, is_default_run = spec.command[2:], spec.type == pb.OperationSpec.Run and not spec.user
+    groups = spec.command[2:-1] if is_backup_drill(spec) else spec.command[2:]
+    is_default_run = spec.type == pb.OperationSpec.Run and not spec.user
     is_drill = (
         is_default_run
         and tuple(spec.command[:2]) == _DRILL_COMMAND

@@ -12,7 +12,17 @@ from dataclasses import replace
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.coded_messages import msg
-from hasys.model.database_replica_record import Begin, Change, Claim, Lead, Pair, ReplicaRecord, Seal, apply_change
+from hasys.model.database_replica_record import (
+    Begin,
+    Change,
+    Claim,
+    Lead,
+    Pair,
+    Replace,
+    ReplicaRecord,
+    Seal,
+    apply_change,
+)
 from hasys.model.errors import NotFound, Refused
 from hasys.store.record_conversion import group_record, write_record
 from hasys.store.state_machine import ClusterStateMachine
@@ -82,6 +92,8 @@ def _change_from_request(request: api_pb2.ChangeCopiesRequest) -> Change:
             return Begin(request.begin.known)
         case "lead":
             return Lead(request.lead.number, request.lead.system, request.lead.floor)
+        case "replace":
+            return Replace(request.replace.system, request.replace.known)
         case "pair":
             return Pair(
                 request.pair.partner, request.pair.floor, tuple(request.pair.standbys), request.pair.acknowledgements

@@ -40,17 +40,20 @@ COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "REASON")
     metavar="DURATION",
     help="Stop the drill after this time.",
 )
+@click.option(
+    "--from-backup", is_flag=True, help="Restore the latest backup of each PostgreSQL database and test that."
+)
 @click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history.")
 @output_option("table", "json")
 @context_option
-def drill(groups: tuple[str, ...], node: str, limit: float, reason: str, output: str) -> None:
+def drill(groups: tuple[str, ...], node: str, limit: float, from_backup: bool, reason: str, output: str) -> None:
     """Test whether GROUP would start on another node.
 
     The group keeps serving on its current node. Its steps run on the other node in a sandbox, with a clone of its data,
     and its monitors judge the result. Nothing in the sandbox is visible from outside, and all of it is discarded
     afterwards. The groups that GROUP depends on are started first. Exit status 1 means that something did not start.
     """
-    report = run_with_client(lambda cluster: run_drill(cluster, groups, node, limit, reason))
+    report = run_with_client(lambda cluster: run_drill(cluster, groups, node, limit, reason, from_backup=from_backup))
     if output == "json":
         print_json(drill_json(report))
     else:

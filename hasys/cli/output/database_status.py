@@ -11,6 +11,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.cli.output.database_backups import describe_backups
 from hasys.cli.output.database_config import describe_configuration
+from hasys.cli.output.database_restore import describe_restores
 from hasys.cli.output.database_slots import describe_slots
 from hasys.cli.output.printing import make_table, make_time_formatter
 from hasys.cli.output_translation import translate
@@ -118,5 +119,6 @@ _SUMMARIES: Sequence[Callable[[api.DatabaseView], Iterator[str]]] = (
     describe_backups,
     describe_configuration,
     describe_slots,
+    describe_restores,
 )  # fmt: skip
 """The functions that yield the lines below the table."""

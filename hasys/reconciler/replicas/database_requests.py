@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from hasys.model.coded_messages import msg
 from hasys.model.database_request import DatabaseRequest
 from hasys.model.errors import Refused
-from hasys.reconciler.replicas import backup_requests, database_config_requests
+from hasys.reconciler.replicas import backup_requests, database_config_requests, restore_requests
 from hasys.reconciler.replicas.postgresql import ManagedReplica, PostgresReplicaManager
 
 Handler = Callable[[ManagedReplica, Sequence[str]], Awaitable[str]]
@@ -19,6 +19,7 @@ HANDLERS: Mapping[str, Handler] = {
     "change-settings": database_config_requests.change_settings,
     "reload": database_config_requests.reload,
     "restart": database_config_requests.restart,
+    **restore_requests.HANDLERS,
 }  # fmt: skip
 """The handler of each action."""
 

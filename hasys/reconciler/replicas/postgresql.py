@@ -164,6 +164,17 @@ class ManagedReplica(ReplicaRecordClient):
         """The cgroup of the replica's server, which is the same whether or not the group is active here."""
         return self._context.base_cgroup.path / REPLICAS_DIR / self.ref.group / self.ref.name
 
+    @property
+    def tasks(self) -> TaskGroup:
+        """The task group for work that outlasts the request that starts it."""
+        return self._context.tasks
+
+    async def is_group_stopped(self) -> bool:
+        """Ask the store whether an operator has stopped the group, and bring the record up to date."""
+        group = await self._context.store.get_group(self.ref.group)
+        self.load_from_earlier_group(group)
+        return group.status.assignment.stopped
+
     # ------------------------------------------------------------ peers
     def peers(self) -> Sequence[Peer]:
         """Return the other nodes of the group."""

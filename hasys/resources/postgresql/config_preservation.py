@@ -56,6 +56,11 @@ def restore(data: Path) -> None:
         shutil.rmtree(temp_path)
 
 
+def copy_config(cluster: PostgresCluster, data: Path) -> None:
+    """Copy this node's configuration files into another data directory."""
+    _copy_config_files(config_files(cluster), cluster.data, data)
+
+
 def copy_saved_config_back(data: Path) -> None:
     """Copy saved files into the data directory. They stay saved, because a clone may still be overwriting them."""
     if _has_saved_config(data):

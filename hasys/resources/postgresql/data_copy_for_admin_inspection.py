@@ -12,7 +12,7 @@ from pathlib import Path
 from hasys.resources.postgresql import control_data, data_directories, standby_required_limits
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util.quarantine import copy_tree, disk_usage
+from hasys.util.quarantine import can_link, copy_tree, disk_usage, link_tree
 
 PORT = 55432
 _REPLACED = ("postgresql.conf", "postgresql.auto.conf", "pg_hba.conf", "pg_ident.conf")
@@ -40,22 +40,24 @@ The server accepts connections once it has replayed its WAL. Use pg_dump or \\co
 """
 
 
-def required_space(cluster: PostgresCluster) -> int:
-    """Return the bytes that :func:`create` needs for a standalone copy of the cluster's files."""
-    return sum(map(disk_usage, _source_directories(cluster).values()))
+def required_space(cluster: PostgresCluster, link_to: Path | None = None) -> int:
+    """Return the bytes that :func:`create` needs. Directories that can be hard-linked to ``link_to`` need none."""
+    sources = _source_directories(cluster).values()
+    return sum(disk_usage(source) for source in sources if link_to is None or not can_link(source, link_to))
 
 
-def create(cluster: PostgresCluster, target: Path, timeline: int | None) -> None:
+def create(cluster: PostgresCluster, target: Path, timeline: int | None, *, link: bool = False) -> None:
     """Copy a stopped cluster into the empty directory ``target``, where an administrator can start it.
 
-    A standby is recovered along ``timeline``, if that is known.
+    A standby is recovered along ``timeline``, if that is known. With ``link``, files are hard-linked where possible,
+    and the caller must then remove the cluster's files without changing them.
     """
     data = target / "data"
     for name, source in _source_directories(cluster).items():
-        copy_tree(source, target / name)
-    for link in _wal_and_tablespace_links(data):  # They still lead to the directories of the replica.
-        link.unlink()
-        link.symlink_to(os.path.relpath(target / _directory_name_for_link(link), link.parent))
+        (link_tree if link else copy_tree)(source, target / name)
+    for path in _wal_and_tablespace_links(data):  # They still lead to the directories of the replica.
+        path.unlink()
+        path.symlink_to(os.path.relpath(target / _directory_name_for_link(path), path.parent))
     data_directories.ensure_private_dir(data, cluster.user)
     _write_standalone_config(cluster, data, timeline)
     text = _INSTRUCTIONS.format(source=cluster.data, user=cluster.user, programs=cluster.bin_dir, port=PORT)

@@ -16,7 +16,7 @@ from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import data_copy_for_admin_inspection, data_directories
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.util.quarantine import NoSpace, Origin, Quarantine, copy_tree, disk_usage
+from hasys.util.quarantine import NoSpace, Origin, Quarantine, check_space, copy_tree, disk_usage
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,12 +28,19 @@ class QuarantineWriter:
     group: str
     resource: str
 
-    def save_database_cluster(self, reason: str, timeline: int | None = None) -> None:
-        """Save a copy of the whole cluster that can be started."""
-        with self._new_entry(
-            self.cluster.data, reason, data_copy_for_admin_inspection.required_space(self.cluster)
-        ) as location:
-            data_copy_for_admin_inspection.create(self.cluster, location, timeline)
+    def save_database_cluster(self, reason: str, timeline: int | None = None, *, link: bool = False) -> None:
+        """Save a copy of the whole cluster that can be started.
+
+        With ``link``, files are hard-linked where possible, and the caller must remove the originals unchanged.
+        """
+        size = data_copy_for_admin_inspection.required_space(self.cluster, self._parent if link else None)
+        with self._new_entry(self.cluster.data, reason, size) as location:
+            data_copy_for_admin_inspection.create(self.cluster, location, timeline, link=link)
+
+    def check_space_for_links(self) -> None:
+        """Raise ``NoSpace`` if :meth:`save_database_cluster` with ``link`` would not fit."""
+        size = data_copy_for_admin_inspection.required_space(self.cluster, self._parent)
+        check_space(self._parent, size, str(self.cluster.data))
 
     def save_wal(self, reason: str, names: Sequence[str], instructions: str) -> None:
         """Save copies of these files from ``pg_wal``, with ``instructions`` as their README."""
@@ -60,11 +67,15 @@ class QuarantineWriter:
                     data_directories.ensure_private_dir(location / directory, self.cluster.user)
                 write_file(file, text, self.cluster.user)
 
+    @property
+    def _parent(self) -> Path:
+        return self.cluster.data.with_name(f"{self.cluster.data.name}.quarantine")
+
     @contextmanager
     def _new_entry(self, path: Path, reason: str, size: int) -> Iterator[Path]:
         """Yield the empty directory of a new entry, which is complete when the block ends without an error."""
         origin = Origin("PostgreSQL", self.group, self.resource, str(path), reason)
-        parent = self.cluster.data.with_name(f"{self.cluster.data.name}.quarantine")
+        parent = self._parent
         if parent.is_symlink() and parent.lstat().st_uid != 0:
             raise PermanentError(
                 msg(

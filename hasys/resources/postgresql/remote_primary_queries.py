@@ -144,6 +144,13 @@ async def query_text(cluster: PostgresCluster, peer: Peer, password: str, sql: s
     )
 
 
+async def query_auto_conf(cluster: PostgresCluster, peer: Peer, password: str) -> str:
+    """Return the primary's ``postgresql.auto.conf``. Raise :class:`UpstreamUnavailable` on failure."""
+    sql = "select 'x' || coalesce(encode(pg_read_binary_file('postgresql.auto.conf', 0, 1 << 24, true), 'hex'), '')"
+    reply = await query_text(cluster, peer, password, sql)
+    return bytes.fromhex(reply[1:]).decode("utf-8", "surrogateescape")
+
+
 async def compare_extensions_and_collations(
     cluster: PostgresCluster, peer: Peer, password: str, local_json: str
 ) -> str:

@@ -36,6 +36,8 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.replica_details import ReplicaDetails
 from hasys.resources.postgresql.replication_metrics import report_replication_metrics
 from hasys.resources.postgresql.required_settings import required_by_spec
+from hasys.resources.postgresql.restore.drill_restore import DrillRestorer
+from hasys.resources.postgresql.restore.restorer import Restorer
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
 from hasys.resources.postgresql.side_tasks import run_with_side_tasks
@@ -110,6 +112,7 @@ class PostgresReplica:
         self._context = ReplicaContext(
             cluster, node, password, server, settings, write_probe, quarantine_writer, on_change, record_event, get_spec
         )
+        self.restorer, self.drill_restorer = Restorer(self._context), DrillRestorer(self._context)
 
     @property
     def context(self) -> ReplicaContext:
@@ -146,8 +149,11 @@ class PostgresReplica:
             partial(support_backups, self._context, store),
             partial(report_replication_metrics, self._context),
             partial(monitor_configuration, self._context, get_primary),
+            partial(self.restorer.discard_unused_data, store),
+            partial(self.drill_restorer.remove_leftovers),
         ]
         try:
+            await self.restorer.finish_installation()
             await self._context.restarter.run(
                 lambda: run_with_side_tasks(StandbyRole(self._context, store, get_primary).run, side_tasks)
             )
@@ -164,6 +170,7 @@ class PostgresReplica:
 
     async def rebuild(self, store: ReplicaRecordStore, primary: Peer) -> None:
         """Quarantine this replica's data and clone ``primary``. See :func:`.rebuild.rebuild_replica`."""
+        await self.restorer.finish_installation()
         await rebuild_replica(self._context, store, primary)
 
     async def run_primary(
@@ -190,6 +197,8 @@ class PostgresReplica:
             partial(manage_backups, context, peers),
             partial(report_replication_metrics, context, peers),
             partial(monitor_configuration, context),
+            partial(self.restorer.discard_unused_data, store),
+            partial(self.drill_restorer.remove_leftovers),
         ]
 
         async def run_role() -> None:
@@ -197,6 +206,7 @@ class PostgresReplica:
             await run_with_side_tasks(partial(role.run, peers, allow_alone), side_tasks)
 
         try:
+            await self.restorer.install_if_committed(store, wait_for_permit)
             await context.restarter.run(run_role)
         except StartFailed as e:
             result = ServiceExit(str(e), e.code)
@@ -254,6 +264,7 @@ class PostgresReplica:
         """
         context = self._context
         await context.server.kill()  # Unlike stop(), this does not tolerate processes that hang in the kernel.
+        await self.restorer.unmanage()
         await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
         await context.cluster.threads.run(unlogged_table_preservation.restore_init_forks, context.cluster)
         await context.cluster.threads.run(partial(remove_managed_slots, context.cluster, is_primary=was_primary))

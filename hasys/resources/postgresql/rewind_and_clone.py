@@ -4,14 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
-from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
-from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import (
     config_preservation,
     control_data,
@@ -20,19 +16,19 @@ from hasys.resources.postgresql import (
     former_primary_wal_archiver,
     log_preservation,
     remote_primary_queries,
+    replica_files,
 )
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.local_instance_discovery import (
     PostgresCluster,
-    read_setting_query_result,
-    start_setting_query,
 )
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.restore.replica_from_backup import restore_replica
+from hasys.resources.postgresql.restore.staging_area import tablespace_locations
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
 
-_WAL_FILES = re.compile(r"\.?[0-9A-F]{8}.*|archive_status|summaries|xlogtemp\..*|RECOVERY(XLOG|HISTORY)")
 WAL_REMOVED_MESSAGE = msg("postgresql.clone_reason_wal_removed", "the primary has already removed the required WAL")
 _RECOVERY_START = re.compile(r"^START WAL LOCATION: (\S+)", re.MULTILINE)
 _REWIND_STARTED = re.compile(r"need to copy|kB \(\d+%\) copied")
@@ -56,7 +52,7 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: UpstreamState) ->
     fallback_marker = await context.cluster.threads.run(_former_primary_marker, context.cluster)
     await context.cluster.threads.run(config_preservation.save, context.cluster)
     await context.cluster.threads.run(control_data.set_marker, context.cluster, ReplicaMarkerKind.REWINDING)
-    await context.cluster.threads.run(_save_logs, context.cluster)
+    await context.cluster.threads.run(replica_files.save_logs, context.cluster)
     await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)
     # The crash recovery that precedes the rewind must not remove the WAL that the rewind reads.
     context.settings.write_standby_settings(wal_keep_size="100TB")
@@ -115,13 +111,6 @@ def restore_local_files(cluster: PostgresCluster) -> None:
     log_preservation.restore(cluster.data)
 
 
-def _save_logs(cluster: PostgresCluster) -> None:
-    configured = ""
-    with suppress(PermanentError, TemporaryError):  # An empty data directory has neither settings nor logs.
-        configured = read_setting_query_result(cluster.config.parent, start_setting_query(cluster, "log_directory"))
-    log_preservation.save(cluster.data, configured)
-
-
 def _former_primary_marker(cluster: PostgresCluster) -> ReplicaMarker:
     """Return the marker file content that identifies this replica as a former primary.
 
@@ -137,7 +126,7 @@ def _former_primary_marker(cluster: PostgresCluster) -> ReplicaMarker:
 
 
 async def clone(context: ReplicaContext, peer: Peer, primary: UpstreamState, cause: str) -> str:
-    """Replace the data with a base backup of the primary. Return an error message, or "" on success.
+    """Replace the data with a backup, or else a base backup of the primary. Return an error message, or "" on success.
 
     ``PermanentError`` is raised only before anything is removed. The caller must have preserved the data.
     """
@@ -150,7 +139,14 @@ async def clone(context: ReplicaContext, peer: Peer, primary: UpstreamState, cau
     owned = await context.cluster.threads.run(
         data_directories.check_clone_target, context.cluster, primary.tablespaces, required_bytes
     )
-    wal_dir = await context.cluster.threads.run(_remove_replica_files, context.cluster, owned, primary.tablespaces)
+    wal_dir = await context.cluster.threads.run(replica_files.remove, context.cluster, owned, primary.tablespaces)
+    if context.get_spec().HasField("backup"):
+        if await restore_replica(context, peer, primary, wal_dir, cause):
+            await context.cluster.threads.run(restore_local_files, context.cluster)
+            return ""
+        context.set_state(ReplicaState.COPYING, message)
+        owned += tuple(map(str, await context.cluster.threads.run(tablespace_locations, context.cluster.data)))
+        await context.cluster.threads.run(replica_files.remove, context.cluster, owned, primary.tablespaces)
     await context.cluster.threads.run(data_directories.create_tablespace_dirs, context.cluster, primary.tablespaces)
     args = [
         "-d",
@@ -189,49 +185,3 @@ def _list_oids(directory: Path) -> list[int]:
         return [int(name) for name in os.listdir(directory) if name.isdigit()]
     except OSError:
         return []
-
-
-def _remove_replica_files(cluster: PostgresCluster, owned: Sequence[str], required: Sequence[str]) -> Path | None:
-    """Remove the files of this replica, and return its WAL directory if that lies outside the data directory.
-
-    ``owned`` are all of its tablespace directories, and ``required`` are those of the primary. The directories
-    themselves stay, because they may be mount points. ``PermanentError`` is raised only before anything is removed.
-    """
-    link, recorded = cluster.data / "pg_wal", control_data.read_marker(cluster).wal
-    wal = link.resolve() if link.is_symlink() else Path(recorded) if recorded else None
-    # A tablespace directory can also hold a cluster of another version, and a WAL disk can hold an archive.
-    version_dir = re.compile(rf"PG_{cluster.version}_\d+")
-    patterns = {**{Path(tablespace): version_dir for tablespace in required}, **({wal: _WAL_FILES} if wal else {})}
-    for directory, pattern in patterns.items():
-        for path in sorted(directory.glob("*")):
-            if not pattern.fullmatch(path.name) and not (path.is_dir() and not any(path.iterdir())):
-                raise PermanentError(
-                    msg(
-                        "postgresql.clone_target_not_empty",
-                        "{path} is not part of this replica, and a base backup requires {directory} to be "
-                        "empty; move it elsewhere",
-                        path=path,
-                        directory=directory,
-                    )
-                )
-    config_preservation.save(cluster)
-    control_data.write_marker(
-        cluster, ReplicaMarker(ReplicaMarkerKind.COPYING, spaces=tuple(owned), wal=str(wal or ""))
-    )
-    _save_logs(cluster)
-    for path in (
-        path for tablespace in owned for path in Path(tablespace).glob("*") if version_dir.fullmatch(path.name)
-    ):
-        shutil.rmtree(path)
-    for directory in (*patterns, cluster.data):
-        _empty_directory(directory)
-        data_directories.ensure_private_dir(directory, cluster.user)
-    return wal
-
-
-def _empty_directory(directory: Path) -> None:
-    for entry in os.scandir(directory) if directory.is_dir() else ():
-        if entry.is_dir(follow_symlinks=False):
-            shutil.rmtree(entry.path)
-        else:
-            os.unlink(entry.path)

@@ -41,7 +41,7 @@ class SchedulerHarness:
             node, self.cache, self.drill, self.report, lambda *event: self.events.append(event)
         )
 
-    async def drill(self, groups: Sequence[str], limit: float) -> pb.DrillReport:
+    async def drill(self, groups: Sequence[str], limit: float, from_backup: bool) -> pb.DrillReport:
         assert (groups, limit) == (["shop"], 1800)
         if self.drill_error is None:
             raise Refused("another drill runs here")

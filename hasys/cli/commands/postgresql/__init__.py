@@ -8,6 +8,7 @@ import click
 
 SUBCOMMANDS = (
     "backup",
+    "restore",
     "slots",
     "status",
     "replication",

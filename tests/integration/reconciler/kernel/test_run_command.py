@@ -55,7 +55,7 @@ class ExecutorHarness:
     async def compare(self, group: str) -> tuple[bool, str]:
         return group == "same", f"looked at {group}"
 
-    async def drill(self, groups: Sequence[str], limit: float) -> pb.DrillReport:
+    async def drill(self, groups: Sequence[str], limit: float, from_backup: bool) -> pb.DrillReport:
         raise AssertionError(f"unexpected drill of {groups}")
 
     async def run(self, *operations: pb.Operation, results: int = 1) -> list[pb.RunResult]:

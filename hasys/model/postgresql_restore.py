@@ -1,0 +1,63 @@
+"""The request and the result of ``hasys postgresql restore``, which the CLI and the agent exchange as JSON."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hasys.model.coded_messages import msg
+
+PREPARE_ACTION, COMMIT_ACTION, CANCEL_ACTION = "restore-prepare", "restore-commit", "restore-cancel"
+"""The actions of the requests to the agent."""
+WAIT_SECONDS = 300.0
+"""The time after which the agent answers a request although the step continues. The client then repeats it."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryTarget:
+    """The point to which a database is restored.
+
+    At most one of the first three fields is set. Without any, the target is the end of the WAL.
+    """
+
+    time: str = ""
+    """An ISO 8601 time with a UTC offset. Commits at this time are included."""
+    lsn: str = ""
+    """A WAL position such as ``0/3000060``. The record that begins there is not included."""
+    name: str = ""
+    """The name of a restore point."""
+    backup: str = ""
+    """The label of the backup to start from, or "" for the newest one that leads to the target."""
+    timeline: int = 0
+    """The timeline to follow, or 0 for the one that was current at the target."""
+
+    @property
+    def is_latest(self) -> bool:
+        """Whether the target is the end of the WAL."""
+        return not (self.time or self.lsn or self.name)
+
+    def describe(self) -> str:
+        """Return the target as a phrase."""
+        if self.name:
+            return msg("postgresql_restore.target_name", "restore point {name}", name=self.name)
+        if self.lsn:
+            return msg("postgresql_restore.target_lsn", "LSN {lsn}", lsn=self.lsn)
+        return self.time or msg("postgresql_restore.target_latest", "the end of the WAL")
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryResult:
+    """What a finished recovery contains."""
+
+    backup: str
+    system_id: str
+    timeline: int
+    lsn: str
+    """The position at which the recovery ended."""
+    last_commit: str = ""
+    """The time of the last replayed commit in ISO 8601 format, or "" if none followed the backup."""
+    is_complete: bool = True
+    """Whether it is certain that no commit before the target is missing."""
+    highest_timeline: int = 0
+    """The highest timeline number that the archive uses."""
+    archive_error: str = ""
+    """Why WAL that exists only on the restoring node could not be archived, or "" if nothing failed."""

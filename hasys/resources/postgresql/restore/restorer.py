@@ -1,0 +1,288 @@
+"""Restore a backup into the group: recover it beside the database, and install it when the group next starts here.
+
+The store's acceptance of the ``Replace`` change is the point of no return. Before it, every replica still has the
+previous data, and the group can run on any of them. After it, only this node may serve, and it completes the
+installation before it does anything else with the data directory.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from subprocess import SubprocessError
+
+import anyio
+from anyio.abc import TaskGroup
+
+from hasys.model.coded_messages import concat, msg
+from hasys.model.database_replica_record import Replace, ReplicaRecord
+from hasys.model.errors import HasysError, Refused
+from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
+from hasys.resources.driver import TemporaryError
+from hasys.resources.postgresql.interfaces import ReplicaRecordStore, ReplicaState, update_record_with_retry
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.restore import installation
+from hasys.resources.postgresql.restore.recovery import CurrentHistory, Recovery, recovery_paths
+from hasys.resources.postgresql.restore.recovery_server import ReplayState
+from hasys.resources.postgresql.restore.staging_area import RestoreJournal, RestorePhase, StagingArea
+from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+STOP_TIMEOUT_SECONDS = 60.0
+"""The timeout for stopping a standby whose data is replaced."""
+PROGRESS_SECONDS = 5.0
+"""The minimum interval between two reports of the replay's progress."""
+CHECK_SECONDS = 5.0
+"""The interval between checks whether a committed restore has become void."""
+_PART = "restore"
+
+
+@dataclass(slots=True)
+class _Job:
+    """A step of a restore that continues when the request that started it times out."""
+
+    key: object
+    scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
+    ended: anyio.Event = field(default_factory=anyio.Event)
+    outcome: RecoveryResult | HasysError | None = None
+
+
+@dataclass(slots=True)
+class _Prepared:
+    """A finished recovery. It is discarded when the agent restarts."""
+
+    target: RecoveryTarget
+    recovery: Recovery
+    result: RecoveryResult
+    epoch: int
+
+
+class Restorer:
+    """The restores of one replica. Its methods raise ``HasysError``."""
+
+    def __init__(self, context: ReplicaContext) -> None:
+        self._context = context
+        self._area = StagingArea(context.cluster, "restore")
+        self._threads = DiskThreadPool()  # A long call must not delay the role of the replica.
+        self._lock = anyio.Lock()
+        """Held by whatever changes the staging area before the restore is irreversible."""
+        self._job: _Job | None = None
+        self._prepared: _Prepared | None = None
+        self._committed_epoch: int | None = None
+        self._reported = ("", 0.0)
+        """The state in the last report, and the time of that report."""
+
+    # ------------------------------------------------------------ requests
+    async def run_job(
+        self, tasks: TaskGroup, key: object, step: Callable[[], Awaitable[RecoveryResult]]
+    ) -> RecoveryResult:
+        """Run ``step`` in ``tasks`` and return its result. A call with the ``key`` of a running step waits for it."""
+        if self._job is not None and self._job.key != key and not self._job.ended.is_set():
+            raise Refused(
+                msg(
+                    "postgresql_restore.busy",
+                    "another restore is running; wait for it, or cancel it with 'hasys postgresql restore {group} "
+                    "--cancel'",
+                    group=self._context.quarantine_writer.group,
+                )
+            )
+        if self._job is None or self._job.key != key:
+            self._job = _Job(key)
+            tasks.start_soon(self._run_step, self._job, step)
+        job = self._job
+        await job.ended.wait()
+        self._job = None if self._job is job else self._job
+        if isinstance(job.outcome, RecoveryResult):
+            return job.outcome
+        raise job.outcome or Refused(msg("postgresql_restore.cancelled", "the restore was cancelled"))
+
+    async def _run_step(self, job: _Job, step: Callable[[], Awaitable[RecoveryResult]]) -> None:
+        try:
+            with job.scope:
+                job.outcome = await step()
+        except HasysError as e:
+            job.outcome = e
+        except (OSError, SubprocessError) as e:
+            job.outcome = Refused(concat(self._area.root, ": ", e))
+        except Exception as e:  # Do not affect the groups on this node.
+            log.exception("unexpected error in a restore")
+            error = msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e)
+            job.outcome = Refused(error)
+        finally:
+            job.ended.set()
+
+    async def prepare(self, target: RecoveryTarget, record: ReplicaRecord) -> RecoveryResult:
+        """Recover to ``target`` in the staging area, while the database keeps running."""
+        if target.time and datetime.fromisoformat(target.time) > datetime.now(UTC):
+            raise Refused(msg("postgresql_restore.future", "{target} is in the future", target=target.time))
+        async with self._lock:
+            journal = await self._read_reversible_journal()
+            if journal is not None and (journal.target, journal.epoch) == (target, record.epoch):
+                return journal.result
+            if (prepared := self._prepared) is not None and (prepared.target, prepared.epoch) == (target, record.epoch):
+                return prepared.result
+            await self._discard()
+            recovery = Recovery(self._context, self._area, self._threads, self._report_progress)
+            result = await self._recover(recovery, target, record)
+            self._prepared = _Prepared(target, recovery, result, record.epoch)
+            self._report(pb.PostgreSQLRestore(state="Prepared", backup=result.backup))
+            return result
+
+    async def commit(self, target: RecoveryTarget, record: ReplicaRecord) -> RecoveryResult:
+        """Have the next start of the group on this node install the prepared data. The group must be stopped."""
+        async with self._lock:
+            journal, prepared = await self._read_reversible_journal(), self._prepared
+            if journal is not None and (journal.target, journal.epoch) == (target, record.epoch):
+                return journal.result
+            if prepared is None or prepared.target != target:
+                raise Refused(
+                    msg("postgresql_restore.not_prepared", "the recovered data was discarded; repeat the restore")
+                )
+            # The database has accepted further commits since the preparation.
+            result = await self._recover(prepared.recovery, target, record) if target.is_latest else prepared.result
+            result = replace(result, archive_error=await prepared.recovery.archive_local_files())
+            await self._threads.run(prepared.recovery.restore_auto_conf)
+            journal = RestoreJournal(RestorePhase.COMMITTED, target, result, record.epoch)
+            await self._threads.run(self._area.write_journal, journal)
+            self._prepared, self._committed_epoch = None, record.epoch
+            self._report(pb.PostgreSQLRestore(state=RestorePhase.COMMITTED, backup=result.backup))
+            return result
+
+    async def cancel(self) -> None:
+        """Stop a running recovery and delete the staged data."""
+        if self._job is not None:
+            self._job.scope.cancel()
+        async with self._lock:
+            await self._read_reversible_journal()
+            await self._discard()
+            self._job = None
+
+    async def unmanage(self) -> None:
+        """Complete an installation that has begun, and discard any other restore."""
+        await self.finish_installation()
+        await self.cancel()
+
+    async def _recover(self, recovery: Recovery, target: RecoveryTarget, record: ReplicaRecord) -> RecoveryResult:
+        has_all_commits = self._context.node in (record.primary, record.partner)
+        current = CurrentHistory(
+            record.system, record.line, replaces_database=True, acknowledged=record.floor if has_all_commits else None
+        )
+        try:
+            result = await recovery.run(target, current)
+            await self._threads.run(installation.check_can_install, self._context.quarantine_writer, self._area)
+        except Exception:
+            await self._discard()
+            raise
+        return result
+
+    async def _read_reversible_journal(self) -> RestoreJournal | None:
+        journal = await self._threads.run(self._area.read_journal)
+        if journal is not None and journal.is_irreversible:
+            raise Refused(
+                msg(
+                    "postgresql_restore.installing",
+                    "backup {label} is already being installed; 'hasys status' shows the progress",
+                    label=journal.result.backup,
+                )
+            )
+        return journal
+
+    async def _discard(self) -> None:
+        self._prepared, self._committed_epoch = None, None
+        await recovery_paths(self._context, self._area).cgroup.destroy()
+        await self._threads.run(self._area.remove)
+        self._report(None)
+
+    # ------------------------------------------------------------ calls of the roles
+    async def install_if_committed(
+        self, store: ReplicaRecordStore, wait_for_permit: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Install a committed restore. Call this before the replica is promoted."""
+        context = self._context
+        journal = await context.cluster.threads.run(self._area.read_journal)
+        if journal is not None and not journal.is_irreversible and journal.epoch == store.record.epoch:
+            async with self._lock:
+                if journal == await context.cluster.threads.run(self._area.read_journal):  # It was not cancelled.
+                    await wait_for_permit()
+                    await update_record_with_retry(
+                        store, Replace(journal.result.system_id, journal.result.highest_timeline)
+                    )
+                    await context.cluster.threads.run(self._make_irreversible, journal)
+        if journal is not None:
+            await self.finish_installation()
+
+    def _make_irreversible(self, journal: RestoreJournal) -> None:
+        known = tuple(entry.id for entry in self._context.quarantine_writer.quarantine.entries() if entry.complete)
+        self._area.write_journal(replace(journal, phase=RestorePhase.QUARANTINING, known_entries=known))
+
+    async def finish_installation(self) -> None:
+        """Complete an installation that has begun. Call this before any other use of the data directory."""
+        context = self._context
+        journal = await context.cluster.threads.run(self._area.read_journal)
+        if journal is None or not journal.is_irreversible:
+            return
+        result = journal.result
+        context.set_state(
+            ReplicaState.STARTING,
+            msg("postgresql_restore.state_installing", "installing the restored backup {label}", label=result.backup),
+        )
+        await context.server.stop(STOP_TIMEOUT_SECONDS)
+        await context.server.ensure_stopped()
+        try:
+            await context.cluster.threads.run(installation.install, context.quarantine_writer, self._area)
+        except (OSError, SubprocessError) as e:
+            raise TemporaryError(concat(context.cluster.data, ": ", e)) from None
+        self._committed_epoch = None
+        self._report(None)
+        cause = msg(
+            "postgresql_restore.event_restored",
+            "backup {label}, recovered to {target} (timeline {timeline}, LSN {lsn})",
+            label=result.backup,
+            target=journal.target.describe(),
+            timeline=result.timeline,
+            lsn=result.lsn,
+        )
+        context.record_event("DatabaseRestored", cause)
+
+    async def discard_unused_data(self, store: ReplicaRecordStore) -> None:
+        """Until cancelled, delete staged data that an earlier agent left, or whose restore has become void."""
+        await self._discard_if_unused(store.record)
+        while True:
+            await anyio.sleep(CHECK_SECONDS)
+            if self._committed_epoch not in (None, store.record.epoch):
+                await self._discard_if_unused(store.record)
+
+    async def _discard_if_unused(self, record: ReplicaRecord) -> None:
+        async with self._lock:
+            journal = await self._threads.run(self._area.read_journal)
+            if journal is None:
+                if self._prepared is None:
+                    await self._discard()
+            elif journal.is_irreversible or record.epoch <= journal.epoch:  # The record may be older than the journal.
+                self._committed_epoch = journal.epoch
+                self._report(pb.PostgreSQLRestore(state=RestorePhase.COMMITTED, backup=journal.result.backup))
+            else:
+                await self._discard()
+                cause = msg(
+                    "postgresql_restore.event_abandoned",
+                    "the group was started on {node} with the previous data",
+                    node=record.primary,
+                )
+                self._context.record_event("RestoreAbandoned", cause)
+
+    # ------------------------------------------------------------ reporting
+    def _report_progress(self, backup: str, replay: ReplayState | None) -> None:
+        status = pb.PostgreSQLRestore(state="Restoring" if replay is None else "Replaying", backup=backup)
+        if replay is not None and replay.last_commit is not None:
+            status.replayed.FromSeconds(int(replay.last_commit.timestamp()))
+        state, reported_at = self._reported
+        if status.state != state or anyio.current_time() >= reported_at + PROGRESS_SECONDS:
+            self._report(status)
+
+    def _report(self, status: pb.PostgreSQLRestore | None) -> None:
+        self._reported = status.state if status else "", anyio.current_time()
+        self._context.details.set(_PART, pb.PostgreSQLReplica(restore=status))
