@@ -308,15 +308,16 @@ class ManagedConfig:
         ``has_certificate`` is true if the user's own files turn TLS on, which makes the certificate of hasys obsolete.
         ``user_values`` are the values of :data:`CONDITIONAL_SETTINGS` in those files.
         """
-        changed = self._write_defaults()
-        obsolete = {*_NO_LONGER_FORCED, *(_TLS_SETTINGS if has_certificate else ())}
-        obsolete.update(name for name, value in user_values.items() if self._is_sufficient(name, value))
-        before = read_file(self.persistent_file)
-        if before and before != (
-            after := self._render_persistent(_without_settings(self._read_base_settings(), obsolete))
-        ):
-            self._write(self.persistent_file, after)
-            changed = True
+        with self._edit_lock:  # Several tasks refresh the files.
+            changed = self._write_defaults()
+            obsolete = {*_NO_LONGER_FORCED, *(_TLS_SETTINGS if has_certificate else ())}
+            obsolete.update(name for name, value in user_values.items() if self._is_sufficient(name, value))
+            before = read_file(self.persistent_file)
+            if before and before != (
+                after := self._render_persistent(_without_settings(self._read_base_settings(), obsolete))
+            ):
+                self._write(self.persistent_file, after)
+                changed = True
         return changed
 
     def _write_defaults(self) -> bool:
@@ -351,11 +352,10 @@ class ManagedConfig:
         if _PASSWORDLESS_RULE.search(without_managed_blocks(read_file(self.cluster.hba))):
             host_rules += [f"host {database} {ROLE} all reject" for database in ("all", "replication")]
         clients = [f"hostssl all all {network} scram-sha-256" for network in self.clients()]
-        agents = dict.fromkeys(
-            (pwd.getpwuid(os.geteuid()).pw_name, "root", self.cluster.user)
-        )  # The last runs pgBackRest.
+        # pgBackRest runs as the server's user.
+        agents = dict.fromkeys((pwd.getpwuid(os.geteuid()).pw_name, "root", self.cluster.user))
         ident_maps = [f"{ROLE} {name} {ROLE}" for name in agents]
-        ident_maps += [f"{ROLE} {name} {owner}" for name in (*agents, owner) if owner]
+        ident_maps += [f"{ROLE} {name} {owner}" for name in dict.fromkeys((*agents, owner)) if owner]
         changed = False
         for file, lines, trailing in (
             (self.cluster.hba, local_rules + host_rules, clients),

@@ -46,7 +46,7 @@ def test_postgresql_backup(share: str, servers: Servers, page: Reader) -> None:
     expect_phrases(page, run_inline(servers, "n1", setup, status=1), "n2: ", "same repository", "--force")
     n2.run(MOUNT)
     expect_phrases(page, page.run_through("backup setup"), "hasys postgresql restart db")
-    page.run_through("hasys postgresql restart")
+    page.run_through("hasys postgresql restart", answers="y")
     servers.wait_success("n1", "hasys events | grep 'completed a backup'")
     expect_phrases(page, run_inline(servers, "n1", "hasys get postgresql -o yaml"), "backup:", "keepFull: 2")
     servers.wait_redundant("db")

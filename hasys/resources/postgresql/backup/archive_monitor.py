@@ -10,7 +10,6 @@ import anyio
 
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.resources.postgresql import config_maintenance
 from hasys.resources.postgresql.backup import archive_repair, archive_slot, role_loop
 from hasys.resources.postgresql.backup.archive_repair import PrimaryWal
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
@@ -53,8 +52,6 @@ class ArchiveMonitor:
 
     async def run(self) -> None:
         """Check the archive until cancelled."""
-        with closing(Session(self._context.cluster)) as session, suppress(QueryFailed):
-            await config_maintenance.refresh_config(self._context, session)
         while True:
             with suppress(QueryFailed):  # The role reports why the server does not answer.
                 await self.check()
@@ -134,9 +131,10 @@ class ArchiveMonitor:
             plans.append(archive_repair.plan_repair(wal, segments, first_timeline, archived))
             await cluster.threads.run(archive_repair.apply_plan, cluster, plans[-1])
         if is_first_check or any(plan.to_archive or plan.to_skip for plan in plans):
-            # This wakes the archiver. It also completes the segment with the last commits of the former primary.
+            # A switch wakes the archiver, and completes the segment with the last commits of the former primary. It has
+            # no effect on an empty segment, so a record is written first.
             with closing(Session(cluster)) as session:
-                await session.query("select pg_switch_wal()")
+                await session.query("select pg_create_restore_point('hasys archive check'), pg_switch_wal()")
         lost = sorted({name for plan in plans for name in plan.lost})
         self.has_gap = bool(lost)
         self._verified_until = (self._verified_until or 0) if lost else wal.position

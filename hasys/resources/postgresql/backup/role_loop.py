@@ -8,6 +8,7 @@ from functools import partial
 
 import anyio
 
+from hasys.resources.postgresql import config_maintenance
 from hasys.resources.postgresql.backup import archive_slot
 from hasys.resources.postgresql.backup.state import backup_spec
 from hasys.resources.postgresql.interfaces import ReplicaState
@@ -40,7 +41,10 @@ async def run_backup_tasks(
             context.backups.reset(spec)
             while context.status.state not in states:  # noqa: ASYNC110  # The status has no event.
                 await anyio.sleep(POLL_SECONDS)
-            tasks = [partial(_release_wal, context)] if spec is None else create_tasks(spec)
+            if spec is None:
+                tasks: Sequence[Task] = [partial(_release_wal, context)]
+            else:
+                tasks = [partial(_load_settings, context), *create_tasks(spec)]
             await run_with_side_tasks(partial(_wait_for_change, context, spec), tasks)
             if spec is not None and not context.get_spec().HasField("backup") and ReplicaState.PRIMARY in states:
                 context.record_event("BackupsTurnedOff", spec.stanza)
@@ -51,6 +55,12 @@ async def run_backup_tasks(
 async def _wait_for_change(context: ReplicaContext, spec: pb.PostgreSQLBackup | None) -> None:
     while backup_spec(context.get_spec()) == spec:  # noqa: ASYNC110  # The spec has no event.
         await anyio.sleep(POLL_SECONDS)
+
+
+async def _load_settings(context: ReplicaContext) -> None:
+    """Load the archive settings now instead of at the next periodic refresh."""
+    with closing(Session(context.cluster)) as session, suppress(QueryFailed):
+        await config_maintenance.refresh_config(context, session)
 
 
 async def _release_wal(context: ReplicaContext) -> None:
