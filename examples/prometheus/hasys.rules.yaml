@@ -51,6 +51,16 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The replica of {{ $labels.directory }} on {{ $labels.node }} is out of sync; run 'hasys directory status'"}
+      - alert: HasysWalArchiveFailing
+        expr: min by (job, group, database, node) (hasys_postgresql_archiver_ok) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.group }} cannot archive its WAL on {{ $labels.node }}; run 'hasys postgresql status'"}
+      - alert: HasysBackupProblem
+        expr: min by (job, group, database, node) (hasys_postgresql_backup_ok) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "The backups of {{ $labels.group }} have a problem on {{ $labels.node }}; run 'hasys postgresql status'"}
       - alert: HasysFailedOver
         expr: max by (job, what) (increase(hasys_failover_duration_seconds_count{what="failover"}[10m])) > 0
         labels: {severity: info}

@@ -123,6 +123,11 @@ def _make_slot_reader(value: Callable[[SlotSurvival], float | None]) -> SampleRe
     )
 
 
+def _make_backup_reader(value: Callable[[pb.PostgreSQLBackupStatus], float]) -> SampleReader:
+    """Return a reader for one value of each PostgreSQL primary that has read its backup repository."""
+    return _make_database_reader(lambda r: value(r.details.backup) if r.details.backup.has_read_repository else None)
+
+
 def _commit_latency(status: api.StatusResponse) -> Iterator[Sample]:
     commits = status.cluster.commits
     if commits.count:
@@ -526,6 +531,29 @@ ALL_METRICS = (
         ("group", "database", "slot"),
         "1 if every replica that can take over has a copy of the slot. Absent for the slots that hasys owns.",
         _make_slot_reader(lambda s: s.survives),
+    ),
+    Metric(
+        "hasys_postgresql_backup_ok",
+        G,
+        _DATABASE_LABELS,
+        "0 if the replica warns about archiving or backups with pgBackRest. Absent without spec.backup.",
+        _make_database_reader(lambda r: not r.details.backup.warning if r.details.HasField("backup") else None),
+    ),
+    Metric(
+        "hasys_postgresql_backup_overdue",
+        G,
+        _DATABASE_LABELS,
+        "1 if a scheduled backup is overdue. Only the primary has this metric.",
+        _make_backup_reader(lambda backup: backup.overdue),
+    ),
+    Metric(
+        "hasys_postgresql_backup_last_time_seconds",
+        G,
+        _DATABASE_LABELS,
+        "Time at which the last backup finished, as Unix time, or 0. Only the primary has this metric.",
+        _make_backup_reader(
+            lambda backup: max((b.finished.seconds for b in backup.backups if b.in_history), default=0)
+        ),
     ),
     Metric(
         "hasys_server_ok",

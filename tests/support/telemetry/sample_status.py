@@ -39,6 +39,10 @@ def sample_status() -> api.StatusResponse:
     database.primary = "n1"
     database.replicas[0].details.slots.add(name="reports", type="logical", retained_bytes=3_000_000)
     database.replicas[0].details.slots.add(name="hasys_member_n2", type="physical", member="n2")
+    backups = database.replicas[0].details.backup
+    backups.has_read_repository = True
+    backups.backups.add(finished=Timestamp(seconds=1_600_000_000), in_history=True)
+    backups.backups.add(finished=Timestamp(seconds=1_700_000_000))
     database.replicas.add(node="n2", state="Unknown", lag=pb.PostgreSQLLag(flush_bytes=2000, time=duration(7)))
     balancer = group.resources.add(kind="LoadBalancer", name="shop", node="n1", state="Running")
     balancer.servers.update({"192.0.2.11:80": "", "192.0.2.12:80": "it drains"})

@@ -1,6 +1,7 @@
 import type { DatabaseReplicaView, DatabaseView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
 import type { Condition } from '../state/health'
+import { DatabaseBackups } from './DatabaseBackups'
 import { Health } from './Health'
 import classes from './MonitorList.module.css'
 import { Panel } from './Panel'
@@ -66,6 +67,7 @@ function Replica({ replica }: { replica: DatabaseReplicaView }) {
         <Archiver replica={replica} />
         <Configuration replica={replica} />
         <Slots replica={replica} />
+        <DatabaseBackups status={details?.backup} />
         {replica.message && <div className="small">{replica.message}</div>}
       </div>
       <Health condition={CONDITIONS[replica.state] ?? 'silent'}>{translateLabel(replica.state)}</Health>

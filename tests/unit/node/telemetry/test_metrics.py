@@ -60,6 +60,10 @@ def test_slot_does_not_survive_without_a_replica_that_can_take_over() -> None:
     assert read_metric("hasys_postgresql_slot_retained_bytes", sample_status())["web", "pg", "reports"] == 3e6
 
 
+def test_the_last_backup_is_the_last_one_that_can_restore_the_present_database() -> None:
+    assert read_metric("hasys_postgresql_backup_last_time_seconds", sample_status()) == {("web", "pg", "n1"): 1.6e9}
+
+
 def is_known_series(name: str) -> bool:
     metric = BY_NAME.get(name)
     if metric is not None:
