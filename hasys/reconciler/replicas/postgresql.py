@@ -308,7 +308,7 @@ class ManagedReplica(ReplicaRecordClient):
             self._replica.get_peers = self.peers
             self._replica.get_pooler_networks = self._find_pooler_networks
             self._replica.details.on_change = lambda: self._report_status(self.status)
-            self._replica.context.backups.attach(context.node, self._get_reports, self._get_own_address)
+            self._replica.backups.attach(context.node, self._get_reports, self._get_own_address)
         return self._replica
 
     def _get_reports(self) -> Mapping[str, pb.CopyStatus]:

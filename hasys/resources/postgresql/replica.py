@@ -24,6 +24,7 @@ from hasys.resources.postgresql import (
 )
 from hasys.resources.postgresql.backup.primary import manage_backups
 from hasys.resources.postgresql.backup.standby import support_backups
+from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.configuration.monitor import monitor_configuration
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
@@ -127,6 +128,10 @@ class PostgresReplica:
     def details(self) -> ReplicaDetails:
         """The details that the node reports together with the status."""
         return self._context.details
+
+    @property
+    def backups(self) -> BackupState:
+        return self._context.backups
 
     @property
     def is_disk_hung(self) -> bool:

@@ -34,6 +34,7 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.orphan_cleanup import OrphanCleaner
+from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.driver import PostgreSQLDriver
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaStatus
 from hasys.resources.postgresql.replica import PostgresReplica
@@ -347,6 +348,7 @@ class FakeReplica:
         self.name, self.log = name, log
         self.status = ReplicaStatus()
         self.details = ReplicaDetails()
+        self.backups = BackupState(self.details)
         self.is_disk_hung = False
         self.checkpoint_time = 0.0
 

@@ -205,7 +205,7 @@ class Node:
             quarantine=self.quarantine,
         )
         self.replica.get_peers = self.peers
-        self.replica.context.backups.attach(self.name, self.env.reports, lambda: self.host)
+        self.replica.backups.attach(self.name, self.env.reports, lambda: self.host)
 
     def _on_change(self) -> None:
         if self.states[-1:] != [self.state]:
