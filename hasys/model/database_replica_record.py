@@ -98,6 +98,10 @@ class ReplicaRecord:
     """The number of ``standbys`` that have each acknowledged commit."""
     sealed: bool = False
     """Whether one of ``standbys`` has begun to take over, so that no standby may stream from the primary."""
+    owner: str = ""
+    """With two nodes and no witness, the node that may change the record without the store."""
+    requester: str = ""
+    """A node that waits to become the owner. See :mod:`hasys.model.two_node_replica_record`."""
 
     @property
     def standby_set(self) -> StandbySet:
@@ -197,6 +201,19 @@ class Replace:
 Change = Begin | Lead | Pair | Seal | Claim | Replace
 
 
+def check_generation(generation: int, expected: int) -> None:
+    """Raise ``Refused`` unless a request is based on the record's present generation."""
+    if generation != expected:
+        raise Refused(
+            msg(
+                "replica_record.changed",
+                "the replica record has changed: its generation is {generation}, not {expected}",
+                generation=generation,
+                expected=expected,
+            )
+        )
+
+
 def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, generation: int) -> ReplicaRecord:
     """Return a database's replication record after a change requested by ``node``.
 
@@ -204,15 +221,7 @@ def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, g
 
     Raise ``Refused`` if the change is not allowed.
     """
-    if generation != record.generation:
-        raise Refused(
-            msg(
-                "replica_record.changed",
-                "the replica record has changed: its generation is {generation}, not {expected}",
-                generation=record.generation,
-                expected=generation,
-            )
-        )
+    check_generation(record.generation, generation)
     if not (record.can_serve(node) or (isinstance(change, Seal | Claim) and node in record.standbys)):
         raise Refused(
             msg(

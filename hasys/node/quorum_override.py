@@ -20,6 +20,7 @@ from hasys.guard.protocol import EndOverride
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.farm_names import farm_of, instance_name
+from hasys.node import database_override
 from hasys.reconciler import persistent_object_cache
 from hasys.util import group_state_files
 from hasys.v1 import api_pb2 as api
@@ -42,6 +43,8 @@ class OverrideRequest:
     confirmed: bool
     timeout: float
     """Time to wait for the result, in seconds."""
+    accept_loss: bool = False
+    """Whether to start a database from a replica that is known to lack commits."""
 
     @property
     def description(self) -> str:
@@ -168,10 +171,18 @@ async def _start_override(
     group = _load_cached_group(request, config)
     epoch = max(group.status.assignment.epoch, group.status.assignment.previous_epoch) + 1
     permitted_groups = {g["group"] for g in (await guard.status())["groups"] if g["permitted"]}
-    if (
-        group.spec.mode == pb.GroupSpec.Farm
-        and (farm_instance := instance_name(request.group, request.node)) not in permitted_groups
-    ):
+    is_farm = group.spec.mode == pb.GroupSpec.Farm
+    if not is_farm and not request.accept_loss:
+        database_override.check_in_sync(config, request.group)
+    is_held = not is_farm and request.group in permitted_groups
+    if is_held and database_override.end_wait_for_handover(config, request.group):
+        return msg(
+            "local_override.handover_skipped",
+            "{node} starts the database of {group} without waiting for the other node",
+            node=request.node,
+            group=request.group,
+        )
+    if is_farm and (farm_instance := instance_name(request.group, request.node)) not in permitted_groups:
         await guard.start_override(farm_instance, epoch, _format_override_cause(request))
     epoch = await guard.start_override(request.group, epoch, _format_override_cause(request))
     if request.group in permitted_groups:  # A farm: the other nodes no longer serve it.

@@ -64,6 +64,8 @@ from hasys.reconciler.replicas.interfaces import CompositeReplicaManager
 from hasys.reconciler.replicas.postgresql import PostgresReplicaManager, make_replica_factory
 from hasys.reconciler.replicas.rebuild import rebuild_replicas
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
+from hasys.reconciler.replicas.standalone_flag import DIRECTORIES, StandaloneFlag
+from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby_readiness import StandbyReadiness
 from hasys.reconciler.store_client import StoreClient, merge_initial_listing
@@ -225,6 +227,16 @@ class Agent:
         self.fact_reporter = FactReporter(
             config.name, self.cache, collector, store.exchange_facts, f"{base_cgroup.path.name}/{GROUPS_DIR}"
         )
+        standalone_flag = StandaloneFlag(self.cache, self.guard.set_standalone)
+        two_nodes = TwoNodeContext(
+            config.data_dir,
+            self.guard.leader_uptime,
+            lambda group: self.guard.override_of(group) is not None,
+            self.guard.is_automatic_two_node_takeover,
+            self.guard.request_permit,
+            standalone_flag.set if config.policy == ARBITER else None,
+            self.standby_sender.schedule_send,
+        )
         self._databases = databases = PostgresReplicaManager(
             postgres_replicas.PostgresContext(
                 config.name,
@@ -236,6 +248,7 @@ class Agent:
                 records,
                 self._outputs,
                 make_replica_factory(config.lease_secret, quarantine),
+                two_nodes if config.policy else None,
             )
         )
         self._directories = directories = DirectoryReplicaManager(
@@ -262,11 +275,11 @@ class Agent:
                 lambda group: self.guard.override_of(group) is not None,
                 lambda group: config.policy == ARBITER and self.guard.is_automatic_two_node_takeover(group),
                 self.guard.leader_uptime,
-                self.guard.set_standalone,
+                partial(standalone_flag.set, DIRECTORIES),
                 self.standby_sender.schedule_send,
             )
         )
-        self.standby_sender.is_in_sync = directories.is_in_sync
+        self.standby_sender.is_in_sync = lambda group: directories.is_in_sync(group) and databases.can_take_over(group)
         self._supervision = SupervisionTracker(
             config.name,
             self.cache,

@@ -72,6 +72,11 @@ def replica_record_of(stored: pb.Copies) -> ReplicaRecord:
     return _from_message(ReplicaRecord, stored, standbys=tuple(stored.standbys))
 
 
+def replica_record_message(record: ReplicaRecord) -> pb.Copies:
+    """Return the stored form of a database's replica record."""
+    return pb.Copies(**_field_values(record))
+
+
 def in_sync_set_of(stored: pb.CopySet) -> CopySet:
     """Return the in-sync set of a group's directories."""
     return _from_message(CopySet, stored, members=dict(stored.members))
@@ -108,7 +113,7 @@ def _write_group(record: placement_records.GroupRecord, status: pb.GroupStatus, 
         )
     if record.phase is not before.phase or not status.phase:
         status.phase_since.CopyFrom(now)
-    copies = {name: pb.Copies(**_field_values(copies)) for name, copies in record.copies.items()}
+    copies = {name: replica_record_message(copies) for name, copies in record.copies.items()}
     directories = in_sync_set_message(record.directories) if record.directories.generation else None
     changed = {
         "phase": record.phase.value, "assignment": assignment, "failures": failures, "copies": copies,

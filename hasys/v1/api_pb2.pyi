@@ -959,6 +959,7 @@ class ChangeCopiesRequest(_message.Message):
     SEAL_FIELD_NUMBER: _builtins.int
     CLAIM_FIELD_NUMBER: _builtins.int
     REPLACE_FIELD_NUMBER: _builtins.int
+    PUT_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     group: _builtins.str
     name: _builtins.str
@@ -979,6 +980,10 @@ class ChangeCopiesRequest(_message.Message):
     def claim(self) -> Global___ChangeCopiesRequest.Claim: ...
     @_builtins.property
     def replace(self) -> Global___ChangeCopiesRequest.Replace: ...
+    @_builtins.property
+    def put(self) -> _objects_pb2.Copies:
+        """With two nodes and no witness: replaces the record. `epoch` is not used."""
+
     def __init__(
         self,
         *,
@@ -993,12 +998,13 @@ class ChangeCopiesRequest(_message.Message):
         seal: Global___ChangeCopiesRequest.Seal | None = ...,
         claim: Global___ChangeCopiesRequest.Claim | None = ...,
         replace: Global___ChangeCopiesRequest.Replace | None = ...,
+        put: _objects_pb2.Copies | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "lead", b"lead", "pair", b"pair", "replace", b"replace", "seal", b"seal"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "lead", b"lead", "pair", b"pair", "put", b"put", "replace", b"replace", "seal", b"seal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "epoch", b"epoch", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair", "replace", b"replace", "seal", b"seal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "epoch", b"epoch", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair", "put", b"put", "replace", b"replace", "seal", b"seal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair", "seal", "claim", "replace"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair", "seal", "claim", "replace", "put"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 

@@ -1348,6 +1348,8 @@ class Copies(_message.Message):
     STANDBYS_FIELD_NUMBER: _builtins.int
     ACKNOWLEDGEMENTS_FIELD_NUMBER: _builtins.int
     SEALED_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    REQUESTER_FIELD_NUMBER: _builtins.int
     system: _builtins.str
     """The identifier of the database cluster. Empty if it never ran under hasys."""
     primary: _builtins.str
@@ -1370,6 +1372,10 @@ class Copies(_message.Message):
     """The number of `standbys` that have each acknowledged commit. 0 if asynchronous."""
     sealed: _builtins.bool
     """One of `standbys` is taking over, so no standby may stream from the primary."""
+    owner: _builtins.str
+    """With two nodes and no witness: the node that may change the record without the store. From cluster level 21."""
+    requester: _builtins.str
+    """A node that waits for the other node to make it the owner."""
     @_builtins.property
     def standbys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The members of a quorum, or the asynchronous standbys that are within the maximum lag. Empty if `partner` is set."""
@@ -1389,10 +1395,12 @@ class Copies(_message.Message):
         standbys: _abc.Iterable[_builtins.str] | None = ...,
         acknowledgements: _builtins.int = ...,
         sealed: _builtins.bool = ...,
+        owner: _builtins.str = ...,
+        requester: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "epoch", b"epoch", "floor", b"floor", "generation", b"generation", "given_up", b"given_up", "line", b"line", "number", b"number", "partner", b"partner", "primary", b"primary", "sealed", b"sealed", "standbys", b"standbys", "system", b"system"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "epoch", b"epoch", "floor", b"floor", "generation", b"generation", "given_up", b"given_up", "line", b"line", "number", b"number", "owner", b"owner", "partner", b"partner", "primary", b"primary", "requester", b"requester", "sealed", b"sealed", "standbys", b"standbys", "system", b"system"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

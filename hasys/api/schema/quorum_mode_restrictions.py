@@ -8,6 +8,7 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.protobuf_time_conversion import requested_timing
 from hasys.api.schema.resource_claims import StateReader
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -19,6 +20,10 @@ _DATABASE_NEEDS_WITNESS = msg(
     "validation.database_needs_witness",
     "two members cannot record which replica is current while one is unreachable: create the cluster with a witness",
 )
+_ONLY_SYNCHRONOUS = msg(
+    "validation.two_nodes_only_synchronous",
+    "two nodes without a witness support only Synchronous, because the other modes need a majority to fail over",
+)
 _BOTH_MAY_WRITE_REQUIRED = msg(
     "validation.both_may_write_required",
     "with policy alone-allowed, both nodes write while the link between them is down, and the files of one "
@@ -26,14 +31,35 @@ _BOTH_MAY_WRITE_REQUIRED = msg(
 )
 
 
-def check_two_node_replication(objects: Iterable[pb.Object], view: StateReader, policy: str) -> Iterator[Fault]:
+def check_two_node_replication(
+    objects: Iterable[pb.Object], view: StateReader, policy: str, level: int = cluster_level.POSTGRESQL_OPERATIONS
+) -> Iterator[Fault]:
     """Yield faults for replicated data in a two-node cluster, where no third voter can decide which replica counts."""
     for obj in objects:
         lacks_consent = obj.HasField("replicated_directory") and not obj.replicated_directory.spec.both_may_write
         if obj.HasField("postgresql") and _has_two_voters(view):
-            yield Fault(ref_of(obj), "kind", _DATABASE_NEEDS_WITNESS)
+            if obstacle := _find_database_obstacle(policy, level):
+                yield Fault(ref_of(obj), "kind", obstacle)
+            elif obj.postgresql.spec.replication != pb.PostgreSQLSpec.Synchronous:
+                yield Fault(ref_of(obj), "spec.replication", _ONLY_SYNCHRONOUS)
         elif policy == _ALONE_ALLOWED and lacks_consent and _has_two_voters(view):
             yield Fault(ref_of(obj), "spec.bothMayWrite", _BOTH_MAY_WRITE_REQUIRED)
+
+
+def _find_database_obstacle(policy: str, level: int) -> str:
+    """Return why a cluster with two voters, this two-node policy and this level cannot have a PostgreSQL, or ""."""
+    if not policy:  # A cluster that was created with more voters has no ownership tokens.
+        return _DATABASE_NEEDS_WITNESS
+    if policy == _ALONE_ALLOWED:
+        return msg(
+            "validation.database_with_alone_allowed",
+            "with policy alone-allowed, both nodes would run a primary while the link between them is down: create "
+            "the cluster with a witness, or with policy safe or arbiter",
+        )
+    if level < cluster_level.POSTGRESQL_OPERATIONS:
+        feature = msg("validation.feature_two_node_database", "PostgreSQL on two nodes without a witness")
+        return cluster_level.upgrade_required_message(feature, cluster_level.POSTGRESQL_OPERATIONS)
+    return ""
 
 
 def _has_two_voters(view: StateReader) -> bool:

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import (
     Begin,
@@ -22,9 +23,10 @@ from hasys.model.database_replica_record import (
     ReplicaRecord,
     Seal,
     apply_change,
+    check_generation,
 )
 from hasys.model.errors import NotFound, Refused
-from hasys.store.record_conversion import group_record, write_record
+from hasys.store.record_conversion import group_record, replica_record_of, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -41,15 +43,7 @@ def plan_record_change(
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))
     if stored is None or (database is None and (volume is None or machine.cluster_level < KINDS["PostgreSQL"].level)):
-        raise NotFound(
-            msg(
-                "api.member_object_not_found",
-                "{kind} {name!r} does not exist in group {group!r}",
-                kind="PostgreSQL",
-                name=request.name[:80],
-                group=request.group[:80],
-            )
-        )
+        raise _database_not_found(request)
     record = group_record(stored.group.status)
     assignment, first = record.assignment, database.postgresql.spec.first_copy if database is not None else ""
     if (assignment.node, assignment.epoch) != (request.node, request.epoch):
@@ -84,6 +78,41 @@ def plan_record_change(
     write_record(replace(record, copies={**record.copies, request.name: updated}), new, now())
     mutation = store_pb2.Mutation(put_status=new, expect_version=stored.group.metadata.resource_version)
     return mutation, new.group.status.copies[request.name]
+
+
+def plan_record_replacement(
+    request: api_pb2.ChangeCopiesRequest, machine: ClusterStateMachine, policy: str
+) -> tuple[store_pb2.Mutation, pb.Copies]:
+    """Return the mutation that stores a record on which the agents of a two-node cluster have decided, and that record.
+
+    ``policy`` is the cluster's two-node policy. Raise ``Refused`` if the stored record has changed since it was read.
+    """
+    if not policy or machine.cluster_level < cluster_level.POSTGRESQL_OPERATIONS:
+        raise Refused(msg("api.unknown_change", "the request contains no change that this version supports"))
+    stored = machine.get(Ref("Group", "", request.group))
+    if stored is None or machine.get(Ref("PostgreSQL", request.group, request.name)) is None:
+        raise _database_not_found(request)
+    record = group_record(stored.group.status)
+    generation = record.copies.get(request.name, ReplicaRecord()).generation
+    check_generation(generation, request.generation)
+    updated = replace(replica_record_of(request.put), generation=max(request.put.generation, generation + 1))
+    new = pb.Object()
+    new.CopyFrom(stored)
+    write_record(replace(record, copies={**record.copies, request.name: updated}), new, now())
+    mutation = store_pb2.Mutation(put_status=new, expect_version=stored.group.metadata.resource_version)
+    return mutation, new.group.status.copies[request.name]
+
+
+def _database_not_found(request: api_pb2.ChangeCopiesRequest) -> NotFound:
+    return NotFound(
+        msg(
+            "api.member_object_not_found",
+            "{kind} {name!r} does not exist in group {group!r}",
+            kind="PostgreSQL",
+            name=request.name[:80],
+            group=request.group[:80],
+        )
+    )
 
 
 def _change_from_request(request: api_pb2.ChangeCopiesRequest) -> Change:

@@ -23,7 +23,7 @@ from hasys.api.server.config_audit_events import audit_event_mutations, has_same
 from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
 from hasys.api.server.event_list import count_expired_after_cursor, select_events
 from hasys.api.server.in_sync_set_updates import plan_in_sync_set_change
-from hasys.api.server.replica_record_updates import plan_record_change
+from hasys.api.server.replica_record_updates import plan_record_change, plan_record_replacement
 from hasys.api.server.report_transit_time import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
 from hasys.model import cluster_level, compat
@@ -213,7 +213,9 @@ class ResourcesService:
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []
         faults = check_objects(request.objects, self._machine, removed=frozenset(pruned))
-        faults = faults or list(check_two_node_replication(request.objects, self._machine, self._policy))
+        faults = faults or list(
+            check_two_node_replication(request.objects, self._machine, self._policy, self._machine.cluster_level)
+        )
         faults = faults or list(check_ttl_for_etcd(request.objects if self._in_etcd else ()))
         faults = faults or list(check_address_conflicts(request.objects, self._machine, self._metrics))
         faults = faults or [
@@ -364,7 +366,10 @@ class ResourcesService:
             return group.status.copies[request.name]
 
         async def write(part: int) -> pb.Copies:
-            mutation, record = plan_record_change(request, self._machine)
+            if request.HasField("put"):
+                mutation, record = plan_record_replacement(request, self._machine, self._policy)
+            else:
+                mutation, record = plan_record_change(request, self._machine)
             await self._writer.write(call, [mutation], part=part)
             return record
 

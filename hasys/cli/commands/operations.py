@@ -417,7 +417,8 @@ def _execute_or_override_quorum(spec: pb.OperationSpec, timeout: float, *, yes: 
         from hasys.node.quorum_override import OverrideRequest
 
         active = spec.role != "standby"
-        override_quorum(OverrideRequest(spec.group, spec.node, active, spec.reason, yes, timeout), error)
+        request = OverrideRequest(spec.group, spec.node, active, spec.reason, yes, timeout, spec.accept_loss)
+        override_quorum(request, error)
 
 
 def _execute(spec: pb.OperationSpec, timeout: float) -> None:

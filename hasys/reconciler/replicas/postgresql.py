@@ -21,7 +21,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.lease.wire import parse_secret
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
-from hasys.model.database_replica_record import DatabaseHistory
+from hasys.model.database_replica_record import Begin, Change, DatabaseHistory, Lead, Pair, Replace, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
 from hasys.model.placement_records import NodeState
 from hasys.model.replica_rebuild import no_other_primary_message, with_rebuild_advice
@@ -30,6 +30,7 @@ from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.directory.message_conversion import find_async_nodes
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
+from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext, TwoNodeRecordKeeper
 from hasys.reconciler.store_client import StoreClient, set_reported_prose
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, HUNG_AFTER_SECONDS, REPLICAS_DIR, Cgroup
@@ -98,6 +99,8 @@ class PostgresContext:
     outputs: OutputFiles
     open_replica: ReplicaFactory
     """The result of :func:`make_replica_factory`, or a fake in tests."""
+    two_nodes: TwoNodeContext | None = None
+    """Set in a cluster of two nodes without a witness."""
 
 
 def derive_replication_password(secret: Path, group: str, name: str) -> str:
@@ -158,6 +161,13 @@ class ManagedReplica(ReplicaRecordClient):
         self._history: DatabaseHistory | None = None
         """What the files say about the replica's past. It is read only while the record names no primary."""
         self._last_report = pb.CopyStatus()
+        self.keeper: TwoNodeRecordKeeper | None = None
+        """The keeper of this node's copy of the record, in a cluster of two nodes without a witness."""
+        if context.two_nodes is not None:
+            self.keeper = TwoNodeRecordKeeper(
+                context.node, resource, context.cache, context.store, context.two_nodes, self._is_promoted
+            )
+            context.tasks.start_soon(self.keeper.run)
 
     @property
     def cgroup(self) -> Path:
@@ -173,7 +183,33 @@ class ManagedReplica(ReplicaRecordClient):
         """Ask the store whether an operator has stopped the group, and bring the record up to date."""
         group = await self._context.store.get_group(self.ref.group)
         self.load_from_earlier_group(group)
+        if self.keeper is not None:
+            await self.keeper.synchronize()
         return group.status.assignment.stopped
+
+    # ------------------------------------------------------------ the record with two nodes
+    @property
+    def record(self) -> ReplicaRecord:
+        return super().record if self.keeper is None else self.keeper.record
+
+    async def request_change(self, change: Change, epoch: int) -> ReplicaRecord:
+        if self.keeper is None:
+            return await super().request_change(change, epoch)
+        if isinstance(change, Begin | Lead | Pair | Replace):
+            return await self.keeper.apply(change, epoch)
+        await self.keeper.synchronize()  # Every other change needs both nodes.
+        await super().request_change(change, epoch)
+        await self.keeper.synchronize()
+        return self.record
+
+    async def acquire_record(self, epoch: int, on_wait: Callable[[str], None]) -> None:
+        """Wait until this node may change the record under ``epoch``. See :meth:`TwoNodeRecordKeeper.acquire`."""
+        if self.keeper is not None:
+            was_adopted = self.record.epoch == epoch and Cgroup(self.cgroup).is_populated()
+            await self.keeper.acquire(epoch, on_wait, is_running=was_adopted or self._is_promoted())
+
+    def _is_promoted(self) -> bool:
+        return self.status.state in (ReplicaState.PRIMARY, ReplicaState.PROMOTING)
 
     # ------------------------------------------------------------ peers
     def peers(self) -> Sequence[Peer]:
@@ -371,6 +407,8 @@ class ManagedReplica(ReplicaRecordClient):
                 log.warning("%s of %s: %s: %s", self.ref, self.ref.group, type(e).__name__, e)
                 await anyio.sleep(STOP_RETRY_SECONDS)
                 continue
+            if self.keeper is not None:
+                await self.keeper.close()
             self._released.set()
 
     def _is_desired_on_other_nodes(self) -> bool:
@@ -455,8 +493,24 @@ class PostgresReplicaManager:
         replica.spec = resource.spec
         return replica
 
+    def can_take_over(self, group: str) -> bool:
+        """Return whether this node of a two-node cluster has every commit of the group's databases."""
+        resources = self._context.cache.resources(group).values()
+        replicas = (
+            self.get_or_create_replica(resource)
+            for resource in resources
+            if isinstance(resource, pb.PostgreSQL) and not resource.metadata.HasField("deleting")
+        )
+        return all(replica.keeper is None or replica.keeper.can_take_over for replica in replicas)
+
+    def _wake_record_keepers(self, group: str) -> None:
+        for replica in self.replicas_of(group) if self._context.two_nodes else ():
+            if replica.keeper is not None:
+                replica.keeper.wake()
+
     def reconcile_standby(self, group: str) -> None:
         """Make the replicas of a group that is not active here follow the primary, and release unwanted ones."""
+        self._wake_record_keepers(group)
         stored = self._context.cache.groups.get(group)
         is_candidate = stored is not None and any(node.name == self._context.node for node in stored.spec.nodes)
         is_deleted = stored is not None and stored.metadata.HasField("deleting")
@@ -478,6 +532,7 @@ class PostgresReplicaManager:
 
     def reconcile_active(self, group: str) -> None:
         """Release the replicas of an active group whose resource is gone."""
+        self._wake_record_keepers(group)
         resources = self._context.cache.resources(group).values()
         self._release_undesired_replicas(group, set(map(ref_of, resources)))
 

@@ -36,6 +36,8 @@ class ReplicaHandle(Protocol):
 
     def record_store(self, epoch: int) -> ReplicaRecordStore: ...
 
+    async def acquire_record(self, epoch: int, on_wait: Callable[[str], None]) -> None: ...
+
     def peers(self) -> Sequence[Peer]: ...
 
     async def get_replica(self) -> PostgresReplica: ...
@@ -112,6 +114,7 @@ class PostgreSQLDriver(Driver):
             else:
                 self.set_state(State.STARTING, self.condition.message)
             await self.context.wait_for_permit()
+            await self._handle.acquire_record(instance.epoch, lambda reason: self.set_state(State.STARTING, reason))
             self._paths.save_record()
             started_at = anyio.current_time()
             result = await replica.run_primary(

@@ -389,13 +389,19 @@ def database(cluster: str = "15/main", **spec: object) -> pb.Object:
     return pb.Object(postgresql=pb.PostgreSQL(metadata=metadata, spec=pb.PostgreSQLSpec(cluster=cluster, **spec)))
 
 
-def test_j4_replicated_database_needs_third_voter_and_first_replica_in_group(log: CommandLog) -> None:
+def test_j4_replicated_database_needs_a_safe_quorum_mode_and_first_replica_in_group(log: CommandLog) -> None:
     log.must_put(group())
     assert faulty_fields([database(first_copy="n1")], log.machine) == []
     assert faulty_fields([database(first_copy="n9")], log.machine) == [("db", "spec.firstCopy")]
     two_nodes = CommandLog()
     two_nodes.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
-    assert [fault.field for fault in check_two_node_replication([database()], two_nodes.machine, "safe")] == ["kind"]
+    for policy in ("safe", "arbiter"):
+        assert not [*check_two_node_replication([database()], two_nodes.machine, policy, 21)]
+    for policy, level, reason in (("", 21, "witness"), ("alone-allowed", 21, "both nodes"), ("safe", 20, "level 21")):
+        (fault,) = check_two_node_replication([database()], two_nodes.machine, policy, level)
+        assert reason in str(fault)
+    (fault,) = check_two_node_replication([database(replication="Asynchronous")], two_nodes.machine, "safe", 21)
+    assert fault.field == "spec.replication"
 
 
 @pytest.mark.parametrize(("profile", "refused"), [("fast", True), ("default", True), ("wan", False)])

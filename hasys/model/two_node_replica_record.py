@@ -1,0 +1,76 @@
+"""The rules for the replica record of a database in a cluster of two nodes without a witness.
+
+Such a cluster has no majority while one node is lost. The node that owns the record therefore changes its own durable
+copy, and publishes the result when the store is available. Another node may be promoted only after the owner has handed
+the record over, or under a quorum override. See docs/development/decisions/0025-postgresql-replica-record.md.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+
+from hasys.model.database_replica_record import ReplicaRecord
+
+OVERRIDE_TIMELINE_JUMP = 100
+"""The timeline numbers that an operator's override skips, because the other node may have allocated some alone.
+
+The gap also shows the other node that the failover was not synchronous, so that it quarantines its whole database.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class LocalRecord:
+    """One node's durable copy of a replica record."""
+
+    record: ReplicaRecord = field(default_factory=ReplicaRecord)
+    is_pending: bool = False
+    """Whether the copy has changes that the store may lack."""
+    is_forced: bool = False
+    """Whether those changes began with a quorum override that took the record from the other node."""
+
+
+def take_by_override(record: ReplicaRecord, node: str, *, is_automatic: bool) -> LocalRecord:
+    """Return the copy with which ``node`` owns the record without the consent of the previous owner.
+
+    ``is_automatic`` means that the arbiter disk has shown that the previous owner did not continue alone.
+    """
+    forced = replace(
+        record.force_primary(node),
+        owner=node,
+        line=0,  # The replica may have followed a timeline that the store never learned of.
+        number=record.number + (0 if is_automatic else OVERRIDE_TIMELINE_JUMP),
+        generation=record.generation + 1,
+    )
+    return LocalRecord(forced, is_pending=True, is_forced=True)
+
+
+def does_copy_prevail(local: LocalRecord, stored: ReplicaRecord, node: str, *, is_serving: bool) -> bool:
+    """Return whether the copy on ``node`` replaces the store's record. Otherwise the store's record replaces the copy.
+
+    ``is_serving`` means that the group is assigned to ``node``, and that its primary runs under that assignment. If
+    both nodes have acted as the primary, that node prevails, because the leader keeps the group there. Otherwise an
+    override prevails.
+    """
+    if stored.is_undecided:  # The store was restored from a backup.
+        return False
+    is_contested = is_serving and local.record.owner == node != stored.owner
+    return is_contested or (local.is_pending and (local.is_forced or stored.owner == node))
+
+
+def merge(local: ReplicaRecord, stored: ReplicaRecord, *, prevails: bool) -> ReplicaRecord:
+    """Return the record that the store should hold. It keeps the open request and every allocated timeline number."""
+    return replace(
+        local if prevails else stored,
+        number=max(local.number, stored.number),
+        requester=stored.requester,
+        generation=stored.generation,
+    )
+
+
+def answer_request(record: ReplicaRecord, assigned_node: str) -> ReplicaRecord:
+    """Return the record with its request answered. ``record`` must include every change of the answering node.
+
+    The requester becomes the owner if the group is assigned to it and its replica may serve.
+    """
+    is_granted = record.requester == assigned_node and record.can_serve(assigned_node)
+    return replace(record, owner=assigned_node if is_granted else record.owner, requester="")

@@ -1,0 +1,41 @@
+"""Share a group's standalone flag on the arbiter disk among the replicated resources of that group."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+
+import anyio
+
+from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.v1 import objects_pb2 as pb
+
+DIRECTORIES = ""
+"""The name under which the replicated directories of a group use the flag. They have one in-sync set together."""
+
+
+class StandaloneFlag:
+    """The flag that keeps the other node from taking a group over. It is cleared once no resource needs it."""
+
+    def __init__(self, cache: ObjectCache, set_in_guard: Callable[[str, bool], Awaitable[bool]]) -> None:
+        self._cache, self._set_in_guard = cache, set_in_guard
+        self._cleared: defaultdict[str, set[str]] = defaultdict(set)
+        """For each group, the resources whose other replica is known to be in sync."""
+        self._lock = anyio.Lock()
+
+    async def set(self, resource: str, group: str, standalone: bool) -> bool:
+        """Set whether a resource continues without the other replica. ``resource`` is a name, or :data:`DIRECTORIES`.
+
+        Return whether the change has taken effect. See :class:`hasys.guard.protocol.SetStandalone`.
+        """
+        async with self._lock:
+            if standalone:
+                self._cleared[group].discard(resource)
+                return await self._set_in_guard(group, True)
+            self._cleared[group].add(resource)
+            replicated = {
+                name if isinstance(item, pb.PostgreSQL) else DIRECTORIES
+                for name, item in self._cache.resources(group).items()
+                if isinstance(item, pb.PostgreSQL | pb.ReplicatedDirectory)
+            }
+            return not replicated <= self._cleared[group] or await self._set_in_guard(group, False)

@@ -1,0 +1,51 @@
+"""Store a node's copy of a database's replica record in the node's data directory.
+
+The file has the flags of :class:`LocalRecord` and the record in the JSON form of the message ``Copies``. The functions
+block, so call them in a thread.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from pathlib import Path
+
+from google.protobuf import json_format
+
+from hasys.model.two_node_replica_record import LocalRecord
+from hasys.store.record_conversion import replica_record_message, replica_record_of
+from hasys.util.files import replace_file
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+
+def record_path(data_dir: Path, database: pb.PostgreSQL) -> Path:
+    """Return the path of the file. A database that is created again under the same name gets another file."""
+    metadata = database.metadata
+    return data_dir / f"replica-record.{metadata.group}.{metadata.name}.{metadata.uid}.json"
+
+
+def override_marker(path: Path) -> Path:
+    """Return the file by which an operator lets a node that already holds the group take the record at ``path``."""
+    return path.with_suffix(".override")
+
+
+def read(path: Path) -> LocalRecord:
+    """Return the stored copy, or an empty one if the file is missing or damaged."""
+    try:
+        content = json.loads(path.read_bytes())
+        message = json_format.ParseDict(content["record"], pb.Copies(), ignore_unknown_fields=True)
+        return LocalRecord(replica_record_of(message), bool(content["pending"]), bool(content["forced"]))
+    except FileNotFoundError:
+        return LocalRecord()
+    except (OSError, ValueError, KeyError, TypeError, json_format.ParseError) as e:
+        log.warning("cannot read %s, so the store's replica record applies: %s", path, e)
+        return LocalRecord()
+
+
+def write(path: Path, local: LocalRecord) -> None:
+    """Replace the stored copy durably. Raise ``OSError`` on failure."""
+    record = json_format.MessageToDict(replica_record_message(local.record))
+    content = {"record": record, "pending": local.is_pending, "forced": local.is_forced}
+    replace_file(path, json.dumps(content, sort_keys=True).encode() + b"\n")

@@ -1,0 +1,343 @@
+"""Maintain this node's copy of a database's replica record in a cluster of two nodes without a witness.
+
+:mod:`hasys.model.two_node_replica_record` has the rules. This module applies them to the file, the store and the guard.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Protocol
+
+import anyio
+from anyio import to_thread
+
+from hasys.model.coded_messages import concat, msg
+from hasys.model.database_replica_record import Begin, Change, ReplicaRecord, apply_change
+from hasys.model.errors import HasysError, Refused, Unavailable
+from hasys.model.two_node_replica_record import LocalRecord, answer_request, does_copy_prevail, merge, take_by_override
+from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.reconciler.replicas import two_node_record_file
+from hasys.store.record_conversion import replica_record_message, replica_record_of
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS = 0.1
+"""The delay before a step that could not be completed is tried again."""
+IDLE_SECONDS = 1.0
+"""The interval between comparisons of the copy with the object cache, if nothing requests one sooner."""
+STORE_TIMEOUT_SECONDS = 2.0
+
+
+class RecordStoreClient(Protocol):
+    """The calls to the store that the keeper needs."""
+
+    async def get_group(self, name: str) -> pb.Group: ...
+
+    async def change_copies(self, request: api_pb2.ChangeCopiesRequest) -> pb.Copies: ...
+
+
+@dataclass(frozen=True, slots=True)
+class TwoNodeContext:
+    """The parts of the agent on which the replica records of a two-node cluster depend."""
+
+    data_dir: Path
+    leader_uptime: Callable[[], float]
+    """Returns the seconds for which a leader has responded without interruption, or 0."""
+    is_overridden: Callable[[str], bool]
+    """Returns whether this node holds a group under a quorum override."""
+    is_automatic_takeover: Callable[[str], bool]
+    """Returns whether that override was won on the arbiter disk."""
+    request_permit: Callable[[str, int], Awaitable[bool]]
+    set_standalone: Callable[[str, str, bool], Awaitable[bool]] | None
+    """:meth:`hasys.reconciler.replicas.standalone_flag.StandaloneFlag.set`, or None without an arbiter disk."""
+    on_change: Callable[[], None]
+    """Called when the groups that this node could take over may have changed."""
+
+
+class TwoNodeRecordKeeper:
+    """This node's copy of one replica record. :meth:`run` keeps the copy and the store in agreement."""
+
+    def __init__(
+        self,
+        node: str,
+        database: pb.PostgreSQL,
+        cache: ObjectCache,
+        store: RecordStoreClient,
+        context: TwoNodeContext,
+        is_promoted: Callable[[], bool],
+    ) -> None:
+        """Load the copy. ``is_promoted`` returns whether the local server is the primary or is becoming it."""
+        self._node, self._cache, self._store, self._context = node, cache, store, context
+        self._group, self._name, self._uid = database.metadata.group, database.metadata.name, database.metadata.uid
+        self._is_promoted = is_promoted
+        self._path = two_node_record_file.record_path(context.data_dir, database)
+        self._local = two_node_record_file.read(self._path)
+        self._file_lock, self._store_lock = anyio.Lock(), anyio.Lock()
+        """The store has its own lock, so that a local change never waits for a call to the lost node."""
+        self._wake, self._changed = anyio.Event(), anyio.Event()
+        self._scope = anyio.CancelScope()
+        self._confirmed_at: float | None = None
+        """The time of the last request that the other node answered by naming this node as the owner."""
+        self._may_be_standalone = True
+
+    @property
+    def record(self) -> ReplicaRecord:
+        """The newest record that this node knows."""
+        local = self._local
+        if local.is_pending or local.record.owner == self._node:
+            return local.record
+        return max(local.record, self._cached_record(), key=lambda record: record.generation)
+
+    @property
+    def can_take_over(self) -> bool:
+        """Whether this node's replica has every acknowledged commit, unless the arbiter disk says otherwise."""
+        record = self.record
+        is_candidate = record.partner == self._node or record.owner == self._node
+        return bool(record.system) and is_candidate and record.can_serve(self._node)
+
+    def wake(self) -> None:
+        """Compare the copy with the object cache now."""
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Publish local changes, adopt those of the store and answer the other node, until :meth:`close`."""
+        with self._scope:
+            while True:
+                self._wake, delay = anyio.Event(), IDLE_SECONDS
+                try:
+                    if self._needs_synchronization():
+                        await self.synchronize()
+                    await self._clear_standalone_if_in_sync()
+                except HasysError as e:
+                    log.debug("%s/%s: cannot synchronize the replica record: %s", self._group, self._name, e)
+                    delay = RETRY_SECONDS
+                with anyio.move_on_after(delay):
+                    await self._wake.wait()
+
+    async def close(self) -> None:
+        """End :meth:`run` and remove the copy. Call this when the node no longer has the database."""
+        self._scope.cancel()
+        async with self._file_lock:
+            try:
+                await to_thread.run_sync(lambda: self._path.unlink(missing_ok=True))
+            except OSError as e:
+                log.warning("cannot remove %s: %s", self._path, e.strerror)
+
+    # ------------------------------------------------------------ the owner's changes
+    async def apply(self, change: Change, epoch: int) -> ReplicaRecord:
+        """Apply a change without the store. Raise ``Refused`` if it is not allowed, or else ``HasysError`` to retry."""
+
+        def change_record(local: LocalRecord) -> LocalRecord:
+            record = self.record
+            if record.owner != self._node:
+                raise Refused(
+                    msg("replica_record.not_owner", "the database has been handed over to {node}", node=record.owner)
+                )
+            updated = apply_change(record, change, self._node, epoch, record.generation)
+            return replace(local, record=updated, is_pending=True)
+
+        await self._update(change_record)
+        if not isinstance(change, Begin) and not self._local.record.partner:
+            await self._exclude_other_node()
+        return self._local.record
+
+    async def _exclude_other_node(self) -> None:
+        """Return once the other node can no longer take over automatically, so that commits need not wait for it."""
+        self._may_be_standalone = True
+        while self._context.set_standalone is not None:
+            try:
+                if await self._context.set_standalone(self._name, self._group, True):
+                    return
+            except Refused:  # The arbiter disk has failed, so the other node must learn of the change from the store.
+                if self._context.leader_uptime():
+                    await self.synchronize()
+                    # When a second write is acknowledged, the other node's store has applied the first.
+                    await self.synchronize(always_write=True)
+                    return
+            await anyio.sleep(RETRY_SECONDS / 2)
+
+    async def _clear_standalone_if_in_sync(self) -> None:
+        local, set_standalone = self._local, self._context.set_standalone
+        is_in_sync = not local.is_pending and local.record.owner == self._node and local.record.partner
+        if set_standalone is not None and self._may_be_standalone and is_in_sync:
+            await set_standalone(self._name, self._group, False)
+            self._may_be_standalone = self._local is not local
+
+    # ------------------------------------------------------------ becoming the owner
+    async def acquire(self, epoch: int, on_wait: Callable[[str], None], *, is_running: bool) -> None:
+        """Wait until this node owns the record and may promote its replica. Raise ``Refused`` if that is outdated.
+
+        ``is_running`` means that the local server has been the primary without interruption. ``on_wait`` receives the
+        reason for a wait.
+        """
+        await self._consume_override_marker()  # It concerned an earlier wait.
+        while True:
+            try:
+                if await self._try_to_acquire(epoch, on_wait, is_running=is_running):
+                    break
+            except Refused as e:  # The record or the assignment has changed since it was read.
+                log.info("%s/%s: %s", self._group, self._name, e)
+            except HasysError as e:
+                on_wait(str(e))
+            await anyio.sleep(RETRY_SECONDS)
+        if not (record := self.record).can_serve(self._node):
+            raise Refused(
+                msg(
+                    "replica_record.outdated",
+                    "the replica on {node} may be older than the replica on {primary}",
+                    node=self._node,
+                    primary=record.primary,
+                )
+            )
+
+    async def _try_to_acquire(self, epoch: int, on_wait: Callable[[str], None], *, is_running: bool) -> bool:
+        """Return whether the outcome is known: either this node owns the record, or its replica cannot serve."""
+        context, record, now = self._context, self.record, anyio.current_time()
+        is_owner, uptime = record.owner == self._node, context.leader_uptime()
+        if is_owner and is_running and record.primary == self._node:
+            if record.epoch != epoch:  # The leader has adopted an override, and the server keeps serving.
+                await self._update(
+                    lambda local: replace(local, record=replace(local.record, epoch=epoch), is_pending=True)
+                )
+            return True
+        if not uptime:
+            return is_owner or await self._take_without_leader(on_wait)
+        # While there was no leader, the other node may have served under an override that only it knows of.
+        if is_owner and self._confirmed_at is not None and now - uptime <= self._confirmed_at:
+            return True
+        await self.synchronize(request=True)
+        while self._local.record.requester == self._node:
+            if not context.leader_uptime():
+                return False
+            if anyio.current_time() > now + IDLE_SECONDS:
+                on_wait(
+                    msg(
+                        "replica_record.waiting_for_peer",
+                        "waiting for the agent on the other node to report whether that node has newer commits",
+                    )
+                )
+            with anyio.move_on_after(RETRY_SECONDS):
+                await self._changed.wait()
+        if self.record.owner == self._node:
+            self._confirmed_at = now
+        return self.record.owner == self._node or not self.record.can_serve(self._node)
+
+    async def _take_without_leader(self, on_wait: Callable[[str], None]) -> bool:
+        """Take the record from the other node if a quorum override allows that. Return whether the outcome is known."""
+        if not (self._context.is_overridden(self._group) or await self._consume_override_marker()):
+            on_wait(
+                msg(
+                    "replica_record.handover_pending",
+                    "the other node has not handed the database over; start that node, or make sure that it is "
+                    "powered off and run 'hasys failover {group} --force --to {node}'",
+                    group=self._group,
+                    node=self._node,
+                )
+            )
+            return False
+        is_automatic = self._context.is_automatic_takeover(self._group)
+        if not is_automatic or self.record.can_serve(self._node):
+            await self._update(lambda _: take_by_override(self.record, self._node, is_automatic=is_automatic))
+        return True
+
+    async def _consume_override_marker(self) -> bool:
+        """Return whether an operator has ended the wait for a handover, and remove the file that says so."""
+        try:
+            await to_thread.run_sync(two_node_record_file.override_marker(self._path).unlink)
+        except OSError:
+            return False
+        return True
+
+    # ------------------------------------------------------------ the store
+    def _cached_record(self) -> ReplicaRecord:
+        group = self._cache.groups.get(self._group)
+        return ReplicaRecord() if group is None else self._record_in(group)
+
+    def _record_in(self, group: pb.Group) -> ReplicaRecord:
+        records = group.status.copies
+        return replica_record_of(records[self._name]) if self._name in records else ReplicaRecord()
+
+    def _needs_synchronization(self) -> bool:
+        database = self._cache.resources(self._group).get(self._name)
+        if database is None or database.metadata.uid != self._uid or not self._context.leader_uptime():
+            return False
+        local, cached = self._local, self._cached_record()
+        return local.is_pending or cached != local.record or cached.requester not in ("", self._node)
+
+    async def synchronize(self, *, request: bool = False, always_write: bool = False) -> None:
+        """Merge the copy with the store's record, and write the result to both. Raise ``HasysError`` on failure.
+
+        With ``request``, also ask the other node to hand the record over.
+        """
+        with anyio.move_on_after(STORE_TIMEOUT_SECONDS):
+            async with self._store_lock:
+                if self._local.is_forced:  # Separately, so that a retry can never overwrite the next owner's changes.
+                    await self._exchange(answers=False, request=False, always_write=False)
+                await self._exchange(answers=True, request=request, always_write=always_write)
+                return
+        raise Unavailable(msg("replica_record.store_timeout", "the store does not respond"))
+
+    async def _exchange(self, *, answers: bool, request: bool, always_write: bool) -> None:
+        local = self._local
+        group = await self._store.get_group(self._group)
+        stored, assignment = self._record_in(group), group.status.assignment
+        is_serving = (
+            assignment.node == self._node
+            and self._is_promoted()
+            and await self._context.request_permit(self._group, assignment.epoch)
+        )
+        prevails = does_copy_prevail(local, stored, self._node, is_serving=is_serving)
+        merged = merge(local.record, stored, prevails=prevails)
+        if local.is_pending and not prevails:  # Drop the changes first, or they would prevail after the next handover.
+            local = await self._replace(local, LocalRecord(merged))
+        if answers and merged.requester not in ("", self._node):
+            merged = answer_request(merged, assignment.node)
+        if request:
+            merged = replace(merged, requester=self._node)
+        if answers and merged.requester and all(entry.name == self._node for entry in group.spec.nodes):
+            merged = answer_request(merged, assignment.node)  # There is no other node that could answer.
+        if merged != stored or always_write:
+            merged = replace(merged, generation=max(stored.generation, local.record.generation) + 1)
+            if merged.owner != self._node and self._node in (local.record.owner, stored.owner):
+                # This node must stop changing the record, also after a reboot, before the other one may start to.
+                local = await self._replace(local, LocalRecord(merged, is_pending=True))
+            put = api_pb2.ChangeCopiesRequest(
+                node=self._node, group=self._group, name=self._name, generation=stored.generation,
+                put=replica_record_message(merged),
+            )  # fmt: skip
+            await self._store.change_copies(put)
+        await self._replace(local, LocalRecord(merged))
+
+    # ------------------------------------------------------------ the file
+    async def _replace(self, expected: LocalRecord, new: LocalRecord) -> LocalRecord:
+        """Replace the copy and return the new one. Raise ``Refused`` if it is no longer ``expected``."""
+
+        def replace_if_unchanged(local: LocalRecord) -> LocalRecord:
+            if local is not expected:
+                raise Refused(msg("replica_record.changed_locally", "the replica record has changed meanwhile"))
+            return new
+
+        await self._update(replace_if_unchanged)
+        return self._local
+
+    async def _update(self, change: Callable[[LocalRecord], LocalRecord]) -> None:
+        """Change the copy, first on disk. Raise ``Unavailable`` if it cannot be written."""
+        async with self._file_lock:
+            if (new := change(self._local)) == self._local:
+                return
+            with anyio.CancelScope(shield=True):  # The file and the memory must not differ.
+                try:
+                    await to_thread.run_sync(two_node_record_file.write, self._path, new)
+                except OSError as e:
+                    raise Unavailable(concat(self._path, ": ", e.strerror or str(e))) from None
+                self._local = new
+        changed, self._changed = self._changed, anyio.Event()
+        changed.set()
+        self._context.on_change()
+        if new.is_pending:
+            self.wake()
