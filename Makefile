@@ -55,7 +55,7 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 	@$(MAKE) --no-print-directory --keep-going lab browser overload
 
 SUITES := deep long matrix-etcd databases shares monitoring modules sdk ansible install-test manual vm-test \
-	lifecycle chaos disasters restarts silences endurance directories postgresql-faults \
+	lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
 	sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
 # The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
 ARGS_lifecycle         := --minutes 4
@@ -195,6 +195,16 @@ postgresql: $(STAMP)  ## suite: PostgreSQL replication on real servers: all test
 	@sh tools/debian.sh faketime
 	@$(BIN)/pytest -q tests/integration/postgresql/kernel
 	@$(MAKE) --no-print-directory postgresql-faults
+
+postgresql-versions: $(STAMP)  ## suite: the PostgreSQL tests on each major version (root, long); POSTGRESQL_VERSIONS="13 18" ARGS="-m 'not deep'"
+	@sh tools/debian.sh faketime
+	@sh tools/postgresql.sh $(POSTGRESQL_VERSIONS)
+	@failed=; for version in $(POSTGRESQL_VERSIONS); do \
+		[ -d /usr/lib/postgresql/$$version/bin -o -d /opt/hasys-tests/postgresql/$$version ] || continue; \
+		echo "PostgreSQL $$version"; \
+		HASYS_POSTGRESQL=$$version $(BIN)/pytest -q tests/integration/postgresql/kernel \
+			tests/e2e/two_nodes/test_two_nodes_postgresql.py $(ARGS) || failed="$$failed $$version"; \
+	done; [ -z "$$failed" ] || { echo "failed on PostgreSQL$$failed"; exit 1; }
 
 postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL replication (root, long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random $(ARGS)

@@ -59,13 +59,14 @@ async def test_unsafe_commit_setting_is_reverted_and_the_sync_standby_rejoins(en
     assert await primary.query_value("select setting from pg_settings where name = $1", name) not in ("", "off")
 
 
-@pytest.mark.skipif("HASYS_POSTGRESQL" in os.environ, reason="other builds than Debian's run at their own place only")
 async def test_standby_restarts_when_its_binary_is_replaced(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
     """A package upgrade replaces the binary in this way."""
     monkeypatch.setattr(standby, "PACKAGE_UPDATE_SECONDS", 0)
     async_standby = env.async_standby
-    programs = env.directory / "updated"
-    programs.mkdir()
+    programs = env.directory / "updated/bin"
+    programs.mkdir(parents=True)
+    for name in ("lib", "share"):  # A relocatable build finds these next to its programs.
+        (programs.parent / name).symlink_to(BIN_DIR.parent / name)
     for program in BIN_DIR.iterdir():
         (programs / program.name).symlink_to(program)
     await async_standby.power_off()

@@ -18,7 +18,6 @@ from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.settings import SYNCFS_VERSION
 from tests.integration.postgresql.kernel.environment import (
     BIN_DIR,
-    SKIP_REASON,
     BackgroundWrite,
     Environment,
     Node,
@@ -387,9 +386,8 @@ async def test_clone_succeeds_on_a_freshly_mounted_disk(env: Environment) -> Non
 
 
 @pytest.mark.deep
-@pytest.mark.skipif(
-    bool(SKIP_REASON) or major_version() < SYNCFS_VERSION, reason="PostgreSQL syncs one file after another"
-)
 async def test_crash_recovery_uses_syncfs(env: Environment) -> None:
     """Syncing one file at a time takes 10 s on a disk, and minutes when there are many tables."""
-    assert {await node.query_value("show recovery_init_sync_method") for node in env.nodes} == {"syncfs"}
+    query = "select current_setting('recovery_init_sync_method', true)"
+    expected = "syncfs" if major_version() >= SYNCFS_VERSION else None
+    assert {await node.query_value(query) for node in env.nodes} == {expected}
