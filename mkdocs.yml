@@ -81,6 +81,8 @@ nav:
           - guides/postgresql-pooler.md
           - guides/postgresql-slots.md
           - guides/postgresql-restore.md
+          - guides/postgresql-layouts.md
+          - guides/postgresql-two-nodes.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md

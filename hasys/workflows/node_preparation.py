@@ -63,6 +63,13 @@ def plan_preparation(objects: GroupObjects) -> NodePreparation:
                 name=name,
                 version=name.partition("/")[0],
             )
+        elif isinstance(resource, pb.PostgreSQL):
+            plan.checks[shlex.join(["test", "-e", f"{resource.spec.cluster}/postgresql.conf"])] = msg(
+                "node_preparation.postgresql_directory_missing",
+                "{path} is not a PostgreSQL data directory; install the version that the other servers have, and "
+                "create an empty cluster there",
+                path=resource.spec.cluster,
+            )
     if plan.checks:
         plan.checks[_PACKAGES_COMPLETE] = msg(
             "node_preparation.packages_incomplete",

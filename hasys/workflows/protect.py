@@ -77,8 +77,11 @@ async def select_nodes(cluster: Client, local_node: str, requested: Sequence[str
     return nodes
 
 
-async def check_not_protected(cluster: Client, unit: str, group: str = "") -> None:
-    """Raise :class:`Refused` if a group already runs the unit, or already has the name ``group``."""
+async def check_not_protected(cluster: Client, unit: str, group: str = "", database: str = "") -> None:
+    """Raise :class:`Refused` if a group already runs the unit, or already has the name ``group``.
+
+    ``database`` is the directory of the PostgreSQL server that the unit starts, if it starts one.
+    """
     owners = [
         obj.systemd_unit.metadata.group
         for obj in (await cluster.list("SystemdUnit")).objects
@@ -88,6 +91,7 @@ async def check_not_protected(cluster: Client, unit: str, group: str = "") -> No
         obj.postgresql.metadata.group
         for obj in (await cluster.list("PostgreSQL")).objects
         if unit == f"postgresql@{obj.postgresql.spec.cluster.replace('/', '-')}.service"
+        or database == obj.postgresql.spec.cluster
     )
     if owners:
         raise Refused(

@@ -13,8 +13,8 @@ from hasys.model.errors import HasysError, Refused
 from hasys.node.new_services.empty_disk import create_and_mount_file_system
 from hasys.node.new_services.setup_commands import run_command
 from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql import distribution_unit, pre_adoption_checks
 from hasys.resources.postgresql import local_instance_discovery as clusters
-from hasys.resources.postgresql import pre_adoption_checks
 from hasys.resources.postgresql.settings import scram_verifier
 from hasys.util.files import replace_file
 
@@ -47,15 +47,18 @@ def newest_postgres_bin() -> Path:
 
 
 def find_single_cluster() -> str:
-    """Return ``VERSION/NAME`` of the only PostgreSQL cluster on this host. Raises :class:`Refused`."""
+    """Return ``VERSION/NAME`` or the directory of the only PostgreSQL cluster on this host. Raises :class:`Refused`."""
     names = sorted(
         f"{path.parent.parent.name}/{path.parent.name}" for path in POSTGRES_CONFIG_DIR.glob("*/*/postgresql.conf")
     )
+    directories = {unit.directory for unit in distribution_unit.list_server_units()}
+    names += sorted(str(directory) for directory in directories if (directory / "postgresql.conf").exists())
     if not names:
         raise Refused(
             msg(
-                "new_service.postgresql_not_installed",
-                "PostgreSQL is not installed on this machine; run 'apt install postgresql' on every server",
+                "new_service.no_postgresql_cluster",
+                "no PostgreSQL cluster was found on this machine; install and initialize PostgreSQL on every server "
+                "('apt install postgresql' on Debian), or name its data directory with --cluster",
             )
         )
     if len(names) > 1:
@@ -71,7 +74,7 @@ def find_single_cluster() -> str:
 
 
 def check_source_is_primary(cluster: clusters.PostgresCluster) -> None:
-    """Raise :class:`Refused` if this cluster is a standby or an unfinished restore."""
+    """Raise :class:`Refused` if this cluster is a standby, an unfinished restore, or gets settings from its unit."""
     try:
         pre_adoption_checks.check_can_promote(cluster, is_managed=False)
     except PermanentError as error:
@@ -81,7 +84,8 @@ def check_source_is_primary(cluster: clusters.PostgresCluster) -> None:
 def set_initial_password(cluster: clusters.PostgresCluster) -> str:
     """Give the user ``postgres`` a new password and return it. Return "" if it has one or the server is not running."""
     password = secrets.token_urlsafe(12)
-    psql = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--reset-env", "--", "psql", "-XAtqw",
+    psql = ("setpriv", f"--reuid={cluster.user}", f"--regid={pwd.getpwnam(cluster.user).pw_gid}", "--init-groups",
+            "--reset-env", "--", cluster.program("psql"), "-XAtqw",
             "-h", str(cluster.socket_dir), "-p", str(cluster.port), "-d", "postgres", "-c")  # fmt: skip
     try:
         if run_command(*psql, "select rolpassword is null from pg_authid where rolname = 'postgres'").strip() != "t":

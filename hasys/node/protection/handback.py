@@ -15,6 +15,7 @@ from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings, Handback
 from hasys.node.protection import takeover
 from hasys.node.protection.programs import show_unit, systemctl
+from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
 from hasys.resources.systemd_unit.drop_in_removal import remove_drop_in
@@ -40,7 +41,11 @@ def hand_back(request: Handback, node: str) -> Findings:
         _wait_for_release(directory, partial(is_write_protected, directory))
     for cluster in request.databases:
         _wait_for_release(cluster, partial(_is_database_managed, cluster))
-    names = [*request.units, *(_unit_of_cluster(name) for name in request.databases if not name.startswith("/"))]
+    database_units = {name: _units_of_cluster(name) for name in request.databases}
+    names = [*request.units, *(unit for own_units in database_units.values() for unit in own_units)]
+    for name, own_units in database_units.items():
+        if own_units and name.startswith("/") and not is_holder:  # A former standby must not start at boot.
+            systemctl("disable", "--", *own_units)
     units = [status for status in map(show_unit, names) if is_holder or status["LoadState"] == "loaded"]
     for status in units:
         _restore_boot_settings(status["Id"], enable=is_holder and request.enable)
@@ -59,8 +64,8 @@ def hand_back(request: Handback, node: str) -> Findings:
                 "'pg_ctl start -D {path}'",
                 path=name,
             )
-            for name in request.databases
-            if is_holder and name.startswith("/")
+            for name, own_units in database_units.items()
+            if is_holder and not own_units
         )
     )
 
@@ -113,15 +118,21 @@ def _remove_takeover_files(status: UnitStatus) -> None:
             drop_in.parent.rmdir()
 
 
-def _unit_of_cluster(name: str) -> str:
-    return f"postgresql@{name.replace('/', '-')}.service"
+def _units_of_cluster(name: str) -> list[str]:
+    if name.startswith("/"):
+        return [unit.name for unit in distribution_unit.find_units(Path(name))]
+    return [f"postgresql@{name.replace('/', '-')}.service"]
 
 
 def _is_database_managed(cluster: str) -> bool:
     """Return whether the agent has yet to restore the configuration of a PostgreSQL cluster."""
     directory = POSTGRESQL_CONFIG_DIR / cluster  # An absolute path replaces the prefix.
     has_settings = any((parent / MANAGED_CONFIG_NAME).exists() for parent in (directory, directory / "conf.d"))
-    return has_settings or "hasys" in read_file(directory / "start.conf")
+    return (
+        has_settings
+        or "hasys" in read_file(directory / "start.conf")
+        or bool(distribution_unit.list_drop_ins(directory))
+    )
 
 
 def _wait_for_release(name: str, is_managed: Callable[[], bool]) -> None:

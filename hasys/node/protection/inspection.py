@@ -27,6 +27,7 @@ from hasys.node.protection.path_selection import PathEvidence, PathSelection, Pa
 from hasys.node.protection.prerequisites import fingerprint
 from hasys.node.protection.programs import query, show_unit
 from hasys.resources.config_file.managed_file import MAX_FILE_BYTES
+from hasys.resources.postgresql.distribution_unit import list_server_units
 from hasys.resources.systemd_unit.systemctl import UnitStatus
 
 MAX_SCANNED_FILES = 20_000
@@ -50,6 +51,8 @@ def resolve_unit(name: str) -> UnitStatus:
     status = show_unit(name if name.endswith((".service", ".socket")) else f"{name}.service")
     if name.endswith(".socket") and status["Triggers"]:
         status = show_unit(status.get_list("Triggers")[0])
+    if name == "postgresql" and not status.is_active:
+        status = _find_postgresql_unit() or status
     unit = status["Id"] or name
     if status["LoadState"] != "loaded":
         raise Refused(
@@ -64,6 +67,13 @@ def resolve_unit(name: str) -> UnitStatus:
             msg("protect.machine_unit", "{unit} cannot be protected, because every node needs its own", unit=unit)
         )
     return status
+
+
+def _find_postgresql_unit() -> UnitStatus | None:
+    """Return the unit of this machine's PostgreSQL, such as PGDG's postgresql-16.service, if only one has data."""
+    units = [show_unit(unit.name) for unit in list_server_units() if (unit.directory / "postgresql.conf").exists()]
+    units = [status for status in units if status.is_active] or units
+    return units[0] if len(units) == 1 else None
 
 
 def find_running_unit(status: UnitStatus) -> UnitStatus:

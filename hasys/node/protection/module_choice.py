@@ -9,6 +9,9 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import ServiceProfile
 from hasys.node.protection.path_selection import is_within
+from hasys.resources.postgresql.distribution_unit import list_server_units
+from hasys.resources.postgresql.local_instance_discovery import find_cluster
+from hasys.resources.postgresql.pre_adoption_checks import check_unit_options
 
 _MODULES = {
     "mariadb": r"mariadb|mysqld?",
@@ -43,6 +46,9 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
     unit, name = profile.unit, profile.unit.removesuffix(".service")
     if instance := re.fullmatch(r"postgresql@(\d+)-(.+)", name):
         return ModuleChoice("postgresql", {"cluster": f"{instance[1]}/{instance[2]}"})
+    if cluster := find_postgresql_directory(unit):
+        check_unit_options(find_cluster(cluster))
+        return ModuleChoice("postgresql", {"cluster": cluster})
     if name == "haproxy":
         return ModuleChoice("haproxy")
     if name in ("nginx", "apache2", "httpd"):
@@ -61,6 +67,11 @@ def choose_module(profile: ServiceProfile) -> ModuleChoice | None:
             )
         )
     return ModuleChoice(module, {"unit": unit}) if (module := _match(_MODULES, name)) else None
+
+
+def find_postgresql_directory(unit: str) -> str:
+    """Return the directory of the PostgreSQL server that a unit starts, or "". Debian's units do not count."""
+    return next((str(server.directory) for server in list_server_units() if server.name == unit), "")
 
 
 def find_data_outside(profile: ServiceProfile, directory: str) -> list[str]:

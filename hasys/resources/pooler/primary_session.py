@@ -136,7 +136,7 @@ async def open_session(
     environment = {**libpq_environment(database.password), "LC_ALL": "C"}
     environment["PGAPPNAME"] = f"{FORWARDING_PREFIX}{pause_timeout:g}"
     environment["PGOPTIONS"] += f" {_KEEPALIVES} -c client_min_messages=error"
-    argv = [database.cluster.program("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", _conninfo(database, primary)]
+    argv = [*database.cluster.command("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", _conninfo(database, primary)]
     try:
         psql = await anyio.open_process(argv, env=environment, cwd="/")
     except OSError as e:
@@ -153,7 +153,7 @@ async def open_session(
 async def is_server_up(database: PooledDatabase, primary: Primary) -> bool:
     """Return whether the server is neither starting nor stopping, even if it would refuse a login."""
     for address in primary.addresses:
-        argv = [database.cluster.program("pg_isready"), "-q", "-h", address, "-p", str(database.cluster.port)]
+        argv = [*database.cluster.command("pg_isready"), "-q", "-h", address, "-p", str(database.cluster.port)]
         with suppress(OSError):
             result = await anyio.run_process([*argv, "-U", ROLE], check=False, stdin=subprocess.DEVNULL, cwd="/")
             if result.returncode == 0:

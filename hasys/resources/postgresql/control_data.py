@@ -66,7 +66,7 @@ class ControlData:
 def read_control_fields(cluster: PostgresCluster) -> dict[str, str]:
     """Return all fields of ``pg_controldata``. The result is empty if the data is missing or unreadable."""
     result = subprocess.run(
-        [cluster.program("pg_controldata"), "-D", cluster.data],
+        [*cluster.command("pg_controldata"), "-D", cluster.data],
         capture_output=True,
         text=True,
         timeout=30,

@@ -189,7 +189,7 @@ def _count_commits_in_span(
         # PostgreSQL removes only WAL that precedes a checkpoint. Without one, no WAL was ever written here.
         return 0 if not present and max(control.checkpoint + 1, control.min_recovery_lsn) <= span.start else None
     argv = [
-        cluster.program("pg_waldump"),
+        *cluster.command("pg_waldump"),
         "-p",
         str(cluster.data / "pg_wal"),
         "-s",

@@ -43,7 +43,7 @@ async def recovery_point(cluster: PostgresCluster) -> int:
 def _last_restartpoint(cluster: PostgresCluster) -> int:
     # pg_controldata prints local time without a zone.
     environment = {"LC_ALL": "C", "TZ": "UTC", "PATH": "/usr/bin:/bin"}
-    argv = [cluster.program("pg_controldata"), "-D", str(cluster.data)]
+    argv = [*cluster.command("pg_controldata"), "-D", str(cluster.data)]
     output = subprocess.run(argv, capture_output=True, text=True, timeout=30, env=environment, check=False).stdout
     for line in output.splitlines():
         name, _, value = line.partition(":")

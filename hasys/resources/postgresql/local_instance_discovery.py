@@ -6,20 +6,25 @@ import os
 import pwd
 import re
 import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.postgresql import config_preservation
-from hasys.resources.postgresql.program_directories import find_bin_dir
+from hasys.resources.postgresql import config_preservation, distribution_unit
+from hasys.resources.postgresql.distribution_unit import ServerUnit
+from hasys.resources.postgresql.program_directories import command_as_owner, find_bin_dir, program_version
 from hasys.resources.postgresql.threads import DiskThreadPool
 
 MIN_VERSION = 13
 """The first version whose standbys can switch to another primary without a restart."""
 SETTING_TIMEOUT_SECONDS = 10.0
 """The time within which ``postgres -C`` reads a setting, unless the disk hangs."""
+_DATA_DIRECTORY_SETTING = re.compile(r"^\s*data_directory\b\s*=?\s*'([^']+)'", re.M)
 _DEBIAN_NAME = re.compile(r"(\d+)/([\w.-]+)")
 MANAGED_CONFIG_NAME = "zz-hasys.conf"
 """The name of the configuration file that hasys writes."""
@@ -71,6 +76,8 @@ class PostgresCluster:
     """The thread pool for calls that touch the cluster's files."""
     config_mtimes: tuple[int, ...] = ()
     """The modification times of the configuration files when the settings were read."""
+    units: tuple[ServerUnit, ...] = ()
+    """The systemd units that would start the server without hasys, except Debian's."""
 
     @property
     def is_debian_layout(self) -> bool:
@@ -84,6 +91,10 @@ class PostgresCluster:
 
     def program(self, name: str) -> str:
         return str(self.bin_dir / name)
+
+    def command(self, name: str) -> list[str]:
+        """Return the command for a program that the agent runs without switching to the server's user itself."""
+        return command_as_owner(self.bin_dir / name)
 
     def refresh(self) -> None:
         """Read the settings again if their files have changed.
@@ -103,6 +114,7 @@ def find_cluster(
 
     The call may block briefly, so run it in a thread.
     """
+    units: tuple[ServerUnit, ...] = ()
     if matched := _DEBIAN_NAME.fullmatch(name):
         version, config_dir = int(matched[1]), etc / name
         log = logs / f"postgresql-{version}-{matched[2]}.log" if logs.is_dir() else None
@@ -110,7 +122,8 @@ def find_cluster(
     elif name.startswith("/"):
         config_dir, log = Path(name), None
         config_preservation.copy_saved_config_back(config_dir)  # A rewind or a clone may have been interrupted.
-        version, create_command = _version_of(config_dir), f"initdb -D {name}"
+        units = distribution_unit.find_units(config_dir)
+        version, create_command = _version_of(config_dir, units), f"initdb -D {name}"
     else:
         raise PermanentError(
             msg(
@@ -130,7 +143,7 @@ def find_cluster(
                 minimum=MIN_VERSION,
             )
         )
-    bin_dir = find_bin_dir(version)
+    bin_dir = find_bin_dir(version, (unit.bin_dir for unit in units))
     config = config_dir / "postgresql.conf"
     if not config.is_file():
         raise PermanentError(
@@ -144,7 +157,7 @@ def find_cluster(
     user = _server_user(config_dir, config)
     settings = _read_settings(bin_dir, config_dir, user)
     cluster = PostgresCluster(
-        name=name, version=version, bin_dir=bin_dir, config=config, user=user, log=log, **settings
+        name=name, version=version, bin_dir=bin_dir, config=config, user=user, log=log, units=units, **settings
     )
     cluster.config_mtimes = _config_mtimes(config, cluster.data)
     return cluster
@@ -182,17 +195,22 @@ def _server_user(*paths: Path) -> str:
     return next((owner for owner in owners if owner != "root"), "postgres")
 
 
-def _version_of(data: Path) -> int:
-    try:
-        return int((data / "PG_VERSION").read_text().split(".")[0])
-    except (OSError, ValueError):
-        raise PermanentError(
-            msg(
-                "postgresql.not_a_data_directory",
-                "{path} is not a PostgreSQL data directory on this node; create it with 'initdb -D {path}'",
-                path=data,
-            )
-        ) from None
+def _version_of(config_dir: Path, units: Sequence[ServerUnit]) -> int:
+    """Return the major version of the cluster whose postgresql.conf is in ``config_dir``."""
+    data = Path([config_dir, *_DATA_DIRECTORY_SETTING.findall(read_value(config_dir / "postgresql.conf"))][-1])
+    for directory in (data, config_dir):
+        with suppress(ValueError):
+            return int(read_value(directory / "PG_VERSION").split(".")[0])
+    # An interrupted clone leaves a separate data directory empty.
+    if data != config_dir and units and (version := program_version(units[0].bin_dir)):
+        return version
+    raise PermanentError(
+        msg(
+            "postgresql.not_a_data_directory",
+            "{path} is not a PostgreSQL data directory on this node; create it with 'initdb -D {path}'",
+            path=data,
+        )
+    )
 
 
 def start_setting_query(cluster: PostgresCluster, name: str) -> subprocess.Popen[str]:

@@ -14,6 +14,8 @@ def check_can_promote(cluster: PostgresCluster, *, is_managed: bool) -> None:
 
     ``is_managed`` means that hasys has started this data before, and so has written ``standby.signal`` itself.
     """
+    if not is_managed:
+        check_unit_options(cluster)
     is_restore = (cluster.data / "recovery.signal").exists()
     is_standby = (
         not is_managed and (cluster.data / "standby.signal").exists() and not _was_shut_down_as_primary(cluster)
@@ -37,6 +39,22 @@ def check_can_promote(cluster: PostgresCluster, *, is_managed: bool) -> None:
             path=cluster.data,
         )
     )
+
+
+def check_unit_options(cluster: PostgresCluster) -> None:
+    """Raise ``PermanentError`` if the server's unit sets parameters, which a server that hasys starts would lack."""
+    for unit in cluster.units:
+        if options := [*([] if unit.port in (None, cluster.port) else [f"port = {unit.port}"]), *unit.options]:
+            raise PermanentError(
+                msg(
+                    "postgresql.unit_sets_parameters",
+                    "{unit} passes settings to PostgreSQL that hasys would not pass ({options}); move them from the "
+                    "unit to {path} on every server",
+                    unit=unit.name,
+                    options=", ".join(options),
+                    path=cluster.config,
+                )
+            )
 
 
 def _was_shut_down_as_primary(cluster: PostgresCluster) -> bool:

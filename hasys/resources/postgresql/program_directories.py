@@ -1,11 +1,11 @@
 """Find the directory that contains the programs of a PostgreSQL major version on this node.
 
-The agent runs some of these programs as root. The search therefore uses only locations that root controls, and never a
-file in the data directory.
+The search uses only hints that root controls, and never a file in the data directory.
 """
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from collections.abc import Iterable
@@ -61,10 +61,11 @@ def program_version(directory: Path) -> int | None:
     """Return the major version of the ``postgres`` program in a directory, or None if that program does not run."""
     try:
         result = subprocess.run(
-            [directory / "postgres", "--version"],
+            [*command_as_owner(directory / "postgres"), "--version"],
             capture_output=True,
             text=True,
             errors="replace",
+            cwd="/",
             env={"LC_ALL": "C", "PATH": "/usr/bin:/bin"},
             timeout=VERSION_TIMEOUT_SECONDS,
             check=False,
@@ -73,6 +74,20 @@ def program_version(directory: Path) -> int | None:
         return None
     matched = _VERSION_OUTPUT.search(result.stdout)
     return int(matched[1]) if matched else None
+
+
+def command_as_owner(program: Path) -> list[str]:
+    """Return the command that runs a program as the owner of its file.
+
+    A build from source often belongs to the database user, who must not be able to run code as root by replacing it.
+    """
+    try:
+        info = program.stat()
+    except OSError:  # Running the program reports the error.
+        return [str(program)]
+    if os.geteuid() != 0 or info.st_uid == 0:
+        return [str(program)]
+    return ["setpriv", f"--reuid={info.st_uid}", f"--regid={info.st_gid}", "--clear-groups", "--", str(program)]
 
 
 def _follow_link(link: Path, version: int) -> Path:

@@ -211,7 +211,7 @@ def _query_state(
 def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password: str, sql: str, timeout: float) -> str:
     """Run ``sql`` on the primary and return the last line of the result."""
     environment = {**libpq_environment(password), "PGAPPNAME": application_name, "PATH": "/usr/bin:/bin", "LC_ALL": "C"}
-    argv = [cluster.program("psql"), "-XAtqw", "-d", f"{conninfo(cluster, peer)} dbname=postgres"]
+    argv = [*cluster.command("psql"), "-XAtqw", "-d", f"{conninfo(cluster, peer)} dbname=postgres"]
     try:
         result = subprocess.run(
             [*argv, "-c", sql], capture_output=True, text=True, timeout=timeout, env=environment, cwd="/"

@@ -25,6 +25,7 @@ from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS
 from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import TemporaryError
+from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.client_hold import hold_clients
 from hasys.resources.postgresql.control_data import read_control_fields
 from hasys.resources.postgresql.fast_shutdown_blockers import ShutdownTracker, find_late_connections
@@ -331,6 +332,9 @@ class PostgresServer:
         deadline, signalled = anyio.current_time() + FOREIGN_STOP_SECONDS, set[int]()
         while pids := await self.cluster.threads.run(find_postmasters, self.cluster.data):
             if not signalled:
+                await self.cluster.threads.run(
+                    distribution_unit.disable, self.cluster.config.parent, self.cluster.units
+                )
                 self._on_foreign_start(
                     msg(
                         "postgresql.foreign_postmaster",

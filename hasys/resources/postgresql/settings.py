@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql import wal_retention
+from hasys.resources.postgresql import distribution_unit, wal_retention
 from hasys.resources.postgresql.atomic_file_io import (
     read_file,
     rewrite_keeping_permissions,
@@ -369,6 +369,7 @@ class ManagedConfig:
 
     def disable_autostart(self) -> None:
         """Prevent both a boot and ``pg_ctlcluster`` from starting the cluster, so that only hasys starts it."""
+        distribution_unit.disable(self.cluster.config.parent, self.cluster.units)
         file = self.cluster.config.parent / "start.conf"
         if file.exists() and "disabled" not in (mode := re.sub(r"#.*", "", read_file(file))):
             self._rewrite_user_file(file, f"{_START_CONF_MARKER}\n{_WAS_MANUAL if 'manual' in mode else ''}disabled\n")
@@ -396,6 +397,7 @@ class ManagedConfig:
         # This comes last, because a server that starts now must not load any of the settings above.
         if _START_CONF_MARKER in (text := read_file(start)):
             self._rewrite_user_file(start, "manual\n" if _WAS_MANUAL in text else "auto\n")
+        distribution_unit.restore(config.parent)
 
     def _write(self, file: Path, text: str, mode: int = 0o640) -> None:
         write_file(file, text, self.cluster.user, mode)

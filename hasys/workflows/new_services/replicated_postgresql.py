@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -66,6 +67,12 @@ async def check_standbys(cluster: Client, nodes: Sequence[str], name: str, versi
         version=version,
         node=nodes[0],
     )
+    if name.startswith("/"):
+        install_hint = msg(
+            "new_service.initialize_postgresql",
+            "install PostgreSQL {version} and create an empty cluster in that directory",
+            version=version,
+        )
     message = msg(
         "new_service.postgresql_cluster_missing",
         "PostgreSQL cluster {name} does not exist ({path}); {advice}",
@@ -73,7 +80,7 @@ async def check_standbys(cluster: Client, nodes: Sequence[str], name: str, versi
         path=config,
         advice=install_hint,
     )
-    await check_server_requirements(cluster, nodes[1:], {f"test -e {config}": message})
+    await check_server_requirements(cluster, nodes[1:], {shlex.join(["test", "-e", str(config)]): message})
 
 
 def render_manifest(

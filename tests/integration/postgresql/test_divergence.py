@@ -101,7 +101,7 @@ def count_commits_with(
     if script is not None:
         (directory / "pg_waldump").write_text(f"#!/bin/sh\n{script}\n")
         (directory / "pg_waldump").chmod(0o755)
-    cluster: Any = SimpleNamespace(data=directory, program=lambda name: str(directory / name))
+    cluster: Any = SimpleNamespace(data=directory, command=lambda name: [str(directory / name)])
     control = ControlData("system", "in production", 2, checkpoint, 0, 0)
     return divergence.count_commits(cluster, control, [WalSpan(2, SEGMENT + 64)], SEGMENT)
 

@@ -101,7 +101,7 @@ def test_replicated_manifest_is_valid_and_address_starts_after_database() -> Non
 @pytest.mark.parametrize(
     ("clusters", "message"),
     [
-        ([], pattern("new_service.postgresql_not_installed")),
+        ([], pattern("new_service.no_postgresql_cluster")),
         (["15/main", "15/old"], pattern("new_service.several_clusters", names="15/main, 15/old")),
     ],
     ids=["none", "several"],
@@ -110,6 +110,7 @@ def test_server_without_exactly_one_cluster_suggests_next_step(
     clusters: list[str], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(postgresql, "POSTGRES_CONFIG_DIR", tmp_path)
+    monkeypatch.setattr(postgresql.distribution_unit, "list_server_units", list)
     for name in clusters:
         (tmp_path / name).mkdir(parents=True)
         (tmp_path / name / "postgresql.conf").touch()
@@ -121,6 +122,8 @@ def test_initial_password_is_not_on_any_command_line(monkeypatch: pytest.MonkeyP
     """Every user of the machine can see command lines, and PostgreSQL may write statements to its log."""
     recorded_args: list[str] = []
     monkeypatch.setattr(postgresql, "run_command", lambda *args: recorded_args.extend(args) or "t")
-    password = postgresql.set_initial_password(SimpleNamespace(socket_dir=tmp_path, port=5432))
+    password = postgresql.set_initial_password(
+        SimpleNamespace(socket_dir=tmp_path, port=5432, user="root", program=str)
+    )
     assert password not in " ".join(recorded_args)
     assert matches_password(recorded_args[-1].split("'")[1], password)

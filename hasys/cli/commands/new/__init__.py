@@ -39,8 +39,9 @@ def new() -> None:
 )
 @click.option(
     "--cluster",
-    metavar="VERSION/NAME",
-    help="The PostgreSQL cluster, as pg_lsclusters names it. Default: the only one on this server.",
+    metavar="VERSION/NAME|DIR",
+    help="The PostgreSQL cluster, as pg_lsclusters names it, or its data directory. Default: the only one on this "
+    "server.",
 )
 @click.option(
     "--alone",

@@ -40,7 +40,7 @@ def prepare(
     ``--site-address`` values. Raises :class:`Refused`.
     """
     local_node = local_node_name()
-    name = cluster or find_single_cluster()
+    name = cluster.rstrip("/") if cluster else find_single_cluster()
     installation = clusters.find_cluster(name)
     check_source_is_primary(installation)
     virtual_ip = parse_virtual_address(address or prompt_address())

@@ -28,7 +28,7 @@ from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Module
 from hasys.node.protection import inspection
 from hasys.node.protection.address import complete_address, list_local_addresses
-from hasys.node.protection.module_choice import choose_module, find_data_outside
+from hasys.node.protection.module_choice import choose_module, find_data_outside, find_postgresql_directory
 from hasys.util.files import create_and_sync_file
 from hasys.workflows import modules, service_manifest
 from hasys.workflows import protect as workflow
@@ -101,7 +101,8 @@ def protect(
         raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=out))
     local_node = local_node_name()
     candidate = inspection.resolve_unit(unit)
-    run_with_client(lambda cluster: workflow.check_not_protected(cluster, candidate["Id"]))
+    database = find_postgresql_directory(candidate["Id"])
+    run_with_client(lambda cluster: workflow.check_not_protected(cluster, candidate["Id"], database=database))
     status = inspection.find_running_unit(candidate)
     name = group or service_manifest.default_group_name(unit)
     run_with_client(lambda cluster: workflow.check_not_protected(cluster, status["Id"], name))

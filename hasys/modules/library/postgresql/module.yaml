@@ -13,8 +13,17 @@ parameters:
     find: [sh, -c, 'case $0 in *:*) v=6 ;; *) v=4 ;; esac; ip -$v route show match "$0" proto kernel | { read -r net rest; echo "$net"; }', <address>]
     title: {en: "Allowed client network (TLS and a password are required)", ko: "TLS와 비밀번호로 접속할 수 있는 클라이언트의 네트워크"}
   - name: cluster
-    find: [sh, -c, 'set -- /etc/postgresql/*/*/postgresql.conf; [ $# = 1 ] && echo "$1" | cut -d/ -f4,5']
-    title: {en: "Database cluster as listed by pg_lsclusters, for example 15/main", ko: "pg_lsclusters에 표시되는 데이터베이스 클러스터, 예: 15/main"}
+    # Debian's clusters, and the data directories of the units of Red Hat's and PGDG's packages.
+    find:
+      - sh
+      - -c
+      - |
+        set -- $({ ls -d /etc/postgresql/*/*; systemctl show -p Environment 'postgres*' | grep -o 'PGDATA=/[^ ]*'; } 2>/dev/null |
+          sed 's/^PGDATA=//; s|/*$||' | sort -u | while read -r dir; do [ ! -e "$dir/postgresql.conf" ] || echo "$dir"; done)
+        [ $# = 1 ] && echo "${1#/etc/postgresql/}"
+    title:
+      en: "Database cluster as listed by pg_lsclusters, for example 15/main, or its data directory"
+      ko: "pg_lsclusters에 표시되는 데이터베이스 클러스터(예: 15/main) 또는 데이터 디렉터리"
   - name: data
     type: choice
     of: [copies, directory, volume, disk]
@@ -53,10 +62,15 @@ parameters:
     find: [echo, /etc/postgresql/<cluster>]
     title: {en: Configuration directory, ko: 설정 디렉터리}
 needs:
-  - test: [sh, -c, "ls /etc/postgresql/*/*/postgresql.conf"]
+  - test: [sh, -c, 'case $0 in /*) ;; *) ls /etc/postgresql/*/*/postgresql.conf ;; esac', <cluster>]
     else: "no PostgreSQL is installed: apt install postgresql"
-  - test: [test, -e, /etc/postgresql/<cluster>/postgresql.conf]
+  - test: [sh, -c, 'case $0 in /*) ;; *) test -e "/etc/postgresql/$0/postgresql.conf" ;; esac', <cluster>]
     else: "there is no PostgreSQL <cluster>: install the version that the other server has"
+  - test: [sh, -c, 'case $0 in /*) test -e "$0/postgresql.conf" ;; esac', <cluster>]
+    else: "<cluster> is not a PostgreSQL data directory: install the version that the other server has, and create an empty cluster there"
+  - test: [sh, -c, 'case $0 in /*) exit 1 ;; esac', <cluster>]
+    else: "this storage type needs Debian's layout: choose copies, or run 'hasys protect --no-module'"
+    when: {data: "directory,volume,disk"}
   - test: [sh, -c, 'test "$(pg_conftool -s "${0%/*}" "${0#*/}" show ssl)" = on', <cluster>]
     else: "clients need TLS, but it is disabled in postgresql.conf: run make-ssl-cert generate-default-snakeoil, then set 'ssl = on' with that certificate"
     when: {data: "directory,volume,disk"}

@@ -21,7 +21,7 @@ def settings(tmp_path: Path) -> ManagedConfig:
     cluster = SimpleNamespace(
         name="15/main", data=tmp_path / "main", config=tmp_path / "postgresql.conf", hba=tmp_path / "pg_hba.conf",
         ident=tmp_path / "pg_ident.conf", is_debian_layout=True, user=tmp_path.owner(), port=5432,
-        listen_addresses="*", ssl=True, wal_level="replica", max_wal_senders=10, version=15,
+        listen_addresses="*", ssl=True, wal_level="replica", max_wal_senders=10, version=15, units=(),
     )  # fmt: skip
     return ManagedConfig(cluster, tmp_path / "run/db.conf")
 
