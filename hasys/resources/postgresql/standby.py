@@ -70,7 +70,7 @@ select pg_is_in_recovery() as recovers,
   coalesce(extract(epoch from now() - pg_last_xact_replay_timestamp()), 0)::float8 as age,
   greatest((select timeline_id from pg_control_checkpoint()),
            (select min_recovery_end_timeline from pg_control_recovery())) as settled,
-  pg_is_wal_replay_paused() as paused,
+  case when pg_is_in_recovery() then pg_is_wal_replay_paused() else false end as paused,
   r.pid as receiver, coalesce(r.received_tli, 0) as line, coalesce((r.latest_end_lsn - '0/0')::bigint, 0) as there
 from (select 1) as one left join pg_stat_wal_receiver r on r.status = 'streaming'
 """

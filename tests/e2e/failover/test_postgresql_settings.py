@@ -24,7 +24,8 @@ def pending_restarts(cluster: Cluster) -> dict[str, list[str]]:
     return {replica["node"]: replica["details"].get("config", {}).get("pendingRestart", []) for replica in replicas}
 
 
-def test_one_limit_is_lowered_and_another_raised_and_both_survive_a_failover(lab: Lab) -> None:
+def start_database(lab: Lab) -> tuple[Cluster, database.Writer]:
+    """Return a cluster whose group ``db`` is redundant, and a client that keeps writing."""
     cluster = Cluster(lab, profile="wan")
     cluster.start()
     lab.record.data.chmod(0o711)  # The database user must reach its data directory.
@@ -36,8 +37,11 @@ def test_one_limit_is_lowered_and_another_raised_and_both_survive_a_failover(lab
     n1.run("env", f"HOME={n1.disk}", *new)
     cluster.apply(manifest.read_text())
     cluster.wait_redundant("db", timeout=90)
-    rows = database.Writer(lab, VIP, n1.disk / ".pgpass")
+    return cluster, database.Writer(lab, VIP, n1.disk / ".pgpass")
 
+
+def test_one_limit_is_lowered_and_another_raised_and_both_survive_a_failover(lab: Lab) -> None:
+    cluster, rows = start_database(lab)
     rows.ask("alter system set work_mem = '64MB'")
     cluster.hasys("postgresql", "config", "set", "db", "max_connections=60", "max_worker_processes=12", timeout=90)
     expected = {node: ["max_connections", "max_worker_processes"] for node in cluster.nodes}
@@ -54,4 +58,20 @@ def test_one_limit_is_lowered_and_another_raised_and_both_survive_a_failover(lab
     lab.power_off("n1")
     cluster.wait_running("db", "n2", 90)
     assert rows.ask(SHOW).strip() == "60|12|64MB"
+    assert rows.lost() == 0
+
+
+@pytest.mark.deep
+def test_a_standby_that_was_promoted_by_hand_becomes_a_standby_with_the_same_settings_again(lab: Lab) -> None:
+    cluster, rows = start_database(lab)
+    cluster.hasys("postgresql", "config", "set", "db", "work_mem=64MB", timeout=90)
+    pg_ctl, data = (
+        f"{database.PROGRAMS}/{database.version()}/bin/pg_ctl",
+        f"/var/lib/postgresql/{database.version()}/main",
+    )
+    cluster.machine("n2").run("runuser", "-u", "postgres", "--", "env", "-C", "/", pg_ctl, "-D", data, "-W", "promote")
+    until(lambda: "DataQuarantined" in cluster.hasys("events", "db"), 90, "the promoted data to be quarantined")
+    cluster.wait_redundant("db", timeout=90)
+    cluster.hasys("switchover", "db", "--to", "n2", timeout=90)
+    assert rows.ask("show work_mem").strip() == "64MB"
     assert rows.lost() == 0

@@ -55,7 +55,7 @@ def test_postgresql_configuration(servers: Servers, page: Reader) -> None:
     _check_systemctl(servers, page)
 
     run_inline(servers, "n1", "hasys postgresql config share db --off")
-    assert "config share" in run_inline(servers, "n1", "hasys postgresql config set db work_mem=1MB", status=1)
+    assert "own configuration" in run_inline(servers, "n1", "hasys postgresql config set db work_mem=1MB", status=1)
     servers.wait_success("n2", "test ! -e /var/lib/postgresql/15/main.hasys-config")
     n2.run(f"echo 'host all all all reject' >>{ETC}/pg_hba.conf")
     page.run_through("config share", answers="y\n")

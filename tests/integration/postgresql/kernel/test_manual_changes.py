@@ -46,6 +46,15 @@ async def test_terminating_all_sessions_does_not_interrupt_the_service(env: Envi
     assert primary.states == [ReplicaState.PRIMARY]
 
 
+async def test_standby_that_is_promoted_by_hand_is_stopped_and_follows_again(env: Environment) -> None:
+    promoted = env.sync_standby
+    await promoted.query("select pg_promote(false)")
+    await env.wait_until(lambda: ReplicaState.COPYING in promoted.states)
+    await env.primary.query("insert into r values (1)", timeout=60)
+    await env.wait_until(lambda: promoted.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC))
+    assert await promoted.query_value("select pg_is_in_recovery()")
+
+
 @pytest.mark.parametrize("changed", ["synchronous_standby_names = ''", "fsync = off"])
 async def test_unsafe_commit_setting_is_reverted_and_the_sync_standby_rejoins(env: Environment, changed: str) -> None:
     primary = env.primary
