@@ -237,14 +237,13 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
     for i, resource in enumerate(group.resources):
         branch = "└" if i == last else "├"
         state, node = displayed_state_and_node(resource.state, resource.node, get_prose(resource, "message"))
-        facts = (get_prose(resource, "message"), *summarize_database(resource.database))
+        problems = list(describe_configuration_problems(resource.database))
+        facts = (get_prose(resource, "message"), *summarize_database(resource.database), *problems)
         yield [
             Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(state),
             Text(node or "-"), Text(""), Text(""), Text(""),
-            Text("; ".join(translate(fact) for fact in facts if fact)),
+            Text("; ".join(translate(fact) for fact in facts if fact), "yellow" if problems else ""),
         ]  # fmt: skip
-        for problem in describe_configuration_problems(resource.database):
-            yield [Text("" if i == last else " │"), *[Text("")] * 5, Text(translate(problem), "yellow")]
     for i, monitor in enumerate(group.monitors, start=len(group.resources)):
         branch = "└" if i == last else "├"
         yield [

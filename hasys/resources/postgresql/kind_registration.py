@@ -13,7 +13,7 @@ from hasys.resources.postgresql.driver import PostgreSQLDriver
 from hasys.v1 import objects_pb2 as pb
 
 _CONFIG_NAMES = ("postgresql.conf", "conf.d/*.conf", "pg_hba.conf", "pg_ident.conf", "environment")
-"""The configuration that each node keeps for itself. The replication carries postgresql.auto.conf."""
+"""The configuration that should be the same on all nodes. They are compared even if hasys shares them."""
 
 
 def _requirements(resource: pb.PostgreSQL) -> Requirements:

@@ -221,7 +221,8 @@ class ManagedConfig:
         """
         text = self._read_base_settings() + (self.read_runtime_file() if in_any_role else "")
         names = {*re.findall(r"^(\w+) = ", text, re.M), *_ALWAYS_FORCED}
-        return names - {*_NO_LONGER_FORCED, *CONDITIONAL_SETTINGS, *_TLS_SETTINGS} | self._required_values().keys()
+        optional = {*_NO_LONGER_FORCED, *_SLOT_SETTINGS, *CONDITIONAL_SETTINGS, *_TLS_SETTINGS}
+        return (names - optional) | self._required_values().keys()
 
     def read_managed_settings(self) -> tuple[str, str]:
         """Return the text of the settings that override the user's files, and that of hasys's defaults."""

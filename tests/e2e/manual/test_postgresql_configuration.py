@@ -39,7 +39,7 @@ def test_postgresql_configuration(servers: Servers, page: Reader) -> None:
     n2.run(f"grep 198.51.100.0/24 {ETC}/pg_hba.conf")
 
     page.run_through("max_connections=80")
-    servers.wait_success("n2", "hasys status | grep 'Pending restart on n1, n2'")
+    servers.wait_success("n2", "hasys postgresql status | grep 'Pending restart on n1, n2'")
     run_inline(servers, "n2", "hasys status")
     run_inline(servers, "n2", "LANG=ko_KR.UTF-8 hasys postgresql config show db")
     page.run_through("postgresql restart", answers="y\n")
@@ -56,6 +56,7 @@ def test_postgresql_configuration(servers: Servers, page: Reader) -> None:
 
     run_inline(servers, "n1", "hasys postgresql config share db --off")
     assert "own configuration" in run_inline(servers, "n1", "hasys postgresql config set db work_mem=1MB", status=1)
+    servers.wait_success("n1", "hasys status | grep 'ALTER SYSTEM'")
     servers.wait_success("n2", "test ! -e /var/lib/postgresql/15/main.hasys-config")
     n2.run(f"echo 'host all all all reject' >>{ETC}/pg_hba.conf")
     page.run_through("config share", answers="y\n")

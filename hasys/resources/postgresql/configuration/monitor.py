@@ -15,6 +15,7 @@ from hasys.resources.postgresql import debian_units
 from hasys.resources.postgresql.configuration import unsafe_settings, validation
 from hasys.resources.postgresql.configuration.local_files import Snapshot
 from hasys.resources.postgresql.configuration.pending_restarts import find_pending_restart
+from hasys.resources.postgresql.configuration.syntax import last_values
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.planned_restart import SERVING_STATES
 from hasys.resources.postgresql.replica_context import ReplicaContext
@@ -82,6 +83,14 @@ async def report_configuration(context: ReplicaContext, session: Session) -> Non
     is_primary = context.status.state is ReplicaState.PRIMARY
     roles = [row[0] for row in await session.query(unsafe_settings.ROLE_SETTINGS_QUERY)] if is_primary else []
     warnings = list(unsafe_settings.find_warnings(snapshot.values, roles))
+    if is_primary and not sharing.is_enabled and last_values(snapshot.file_set.auto_lines):
+        warnings.append(
+            msg(
+                "postgresql_config.alter_system_not_shared",
+                "changes made with ALTER SYSTEM do not reach the standbys; run 'hasys postgresql config share {group}'",
+                group=context.quarantine_writer.group,
+            )
+        )
     if not (is_primary and sharing.is_enabled):  # Otherwise the check before each publication reports them.
         warnings += (await validation.find_rule_errors(session, context.cluster.version)).values()
     elif snapshot.file_set.external:
