@@ -125,7 +125,7 @@ def test_subscriber_misses_no_change_across_random_switchovers_and_failovers() -
         until(lambda: on_subscriber("select n from t where n = -1").strip(), 120, "the subscriber to catch up")
         received = set(map(int, on_subscriber("select n from t").split()))
         published = set(map(int, writer.ask("select n from t").split()))
-        events = cluster.hasys("events", "db")
+        events = cluster.hasys("events", "db", "--limit", "5000")
         missed = {row for row in acknowledged | published if row <= max(acknowledged)} - received
         print(
             f"{dict(counts)}: {len(acknowledged)} acknowledged, {len(missed)} missed, {len(received - published)} extra"

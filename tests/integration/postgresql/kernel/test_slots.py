@@ -18,7 +18,7 @@ from tests.integration.postgresql.kernel.slot_helpers import (
     wait_for_copies,
     wait_for_query,
 )
-from tests.support.databases.postgresql_versions import requires_postgresql
+from tests.support.databases.postgresql_versions import DEFAULT_VERSION, SUPPORTED_VERSIONS, requires_postgresql
 from tests.support.messages import english, has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
@@ -42,9 +42,18 @@ async def wait_for_position(env: Environment, slot: str) -> None:
     await wait_for_query(env.sync_standby, f"select ({POSITION}) >= $2", slot, position)
 
 
-async def test_lagging_consumer_misses_nothing_across_a_switchover_and_a_failover() -> None:
+@pytest.mark.parametrize(
+    "version",
+    [
+        pytest.param(
+            version, marks=[] if version == DEFAULT_VERSION else [pytest.mark.deep, requires_postgresql(version)]
+        )
+        for version in SUPPORTED_VERSIONS
+    ],
+)
+async def test_lagging_consumer_misses_nothing_across_a_switchover_and_a_failover(version: int) -> None:
     """The first promotion installs the new slot. The former primary gets its copy when it rejoins."""
-    async with start_cluster() as env:
+    async with start_cluster(version=version) as env:
         first, second = env.nodes
         await first.query(CREATE_SLOT)
         await first.query("select from pg_create_physical_replication_slot('backup', true)")
