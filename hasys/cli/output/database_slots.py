@@ -12,7 +12,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.v1 import api_pb2 as api
 
-COLUMNS = ("SLOT", "TYPE", "DATABASE", "CONNECTED", "RETAINED WAL", "COPIES", "SURVIVES FAILOVER", "MESSAGE")
+COLUMNS = ("SLOT", "TYPE", "CONNECTED", "RETAINED WAL", "COPIES", "SURVIVES FAILOVER", "MESSAGE")
 
 
 def slot_row(survival: SlotSurvival) -> Sequence[str | Text]:
@@ -20,7 +20,6 @@ def slot_row(survival: SlotSurvival) -> Sequence[str | Text]:
     return (
         Text(slot.name),
         slot.type,
-        Text(slot.database or "-"),
         "yes" if slot.active else "no",
         format_bytes(slot.retained_bytes),
         Text(",".join(survival.copies) or "-"),

@@ -39,7 +39,7 @@ def test_postgresql_slots(servers: Servers, page: Reader) -> None:
     page.run_rest()
     servers.wait_success("n1", f"{PSQL} -c 'select array_agg(slot_name) from pg_replication_slots' | grep -v reports")
     servers.wait_redundant("db")
-    servers["n1"].run(f"{PSQL} -c \"select pg_create_physical_replication_slot('barman')\"")
-    servers["n2"].run(f"{PSQL} -c \"select pg_create_physical_replication_slot('barman')\"")
+    for name in ("n1", "n2"):  # The standby comes first, so that its slot is not a copy.
+        servers[name].run(f"{PSQL} -c \"select pg_create_physical_replication_slot('barman')\"")
     servers.wait_success("n1", "hasys status | grep barman")
     expect_phrases(page, run_inline(servers, "n1", "hasys switchover db --dry-run"), "has its own slot of that name")

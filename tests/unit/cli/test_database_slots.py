@@ -36,7 +36,7 @@ def database(*standbys: tuple[bool, str | None]) -> api.DatabaseView:
 )
 def test_row_of_a_slot(standbys: list[tuple[bool, str | None]], expected: tuple[str, ...]) -> None:
     row = tuple(map(str, slot_row(slot_survival(database(*standbys))[0])))
-    assert row == ("reports", "logical", "shop", "yes", "2 MB", *expected)
+    assert row == ("reports", "logical", "yes", "2 MB", *expected)
 
 
 def test_summary_leaves_out_the_slots_of_hasys() -> None:
