@@ -221,6 +221,7 @@ nav:
           - development/decisions/0041-message-codes.md
           - development/decisions/0042-postgresql-replication-modes.md
           - development/decisions/0043-postgresql-configuration-in-the-wal.md
+          - development/decisions/0044-postgresql-restore-beside-the-database.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

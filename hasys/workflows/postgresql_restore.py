@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import msg
+from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.postgresql_restore import (
@@ -20,7 +21,6 @@ from hasys.model.postgresql_restore import (
     RecoveryResult,
     RecoveryTarget,
 )
-from hasys.store.record_conversion import replica_record_of
 from hasys.util import dataclass_json
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
@@ -60,6 +60,8 @@ class Restore:
 
     async def install(self, cluster: Client) -> RecoveryResult:
         """Stop the group and start it with the prepared data. Raise ``HasysError`` with the way to continue."""
+        if self.target.is_latest:  # Whatever is replayed now does not prolong the downtime.
+            await self.prepare(cluster)
         before = await self._reload(cluster)
         await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop))
         try:
@@ -71,7 +73,7 @@ class Restore:
                 msg("postgresql_restore.not_replaced", "the database was not replaced: {error}", error=error)
             ) from None
         stopped = await self._reload(cluster)
-        can_serve = replica_record_of(stopped.record).can_serve(self.node)
+        can_serve = _has_all_commits(stopped, self.node)
         start = (
             pb.OperationSpec(type=pb.OperationSpec.Start, node=self.node)
             if can_serve
@@ -148,7 +150,7 @@ async def list_reachable_nodes(cluster: Client) -> set[str]:
 def choose_node(database: Database, reachable: set[str], requested: str, *, accept_loss: bool) -> str:
     """Return the node on which to restore. Raise ``Refused`` if the database cannot be restored there."""
     database.require_level(msg("feature.postgresql_restore", "restoring a database"))
-    group, record = database.group, replica_record_of(database.record)
+    group, record = database.group, database.record
     if not database.resource.spec.HasField("backup"):
         raise Refused(
             msg(
@@ -169,7 +171,7 @@ def choose_node(database: Database, reachable: set[str], requested: str, *, acce
             )
         )
     preferred = [name for name in dict.fromkeys((record.primary, record.partner, *names)) if name in names]
-    eligible = [name for name in preferred if name in reachable and record.can_serve(name)]
+    eligible = [name for name in preferred if name in reachable and _has_all_commits(database, name)]
     node = requested or next(iter(eligible or [name for name in preferred if name in reachable]), preferred[0])
     if node not in reachable:
         raise Refused(msg("replica_rebuild.node_lost", "{node} is Lost; start it first", node=node))
@@ -193,6 +195,11 @@ def choose_node(database: Database, reachable: set[str], requested: str, *, acce
             )
         )
     return node
+
+
+def _has_all_commits(database: Database, node: str) -> bool:
+    record = database.record
+    return ReplicaRecord(record.system, record.primary, partner=record.partner).can_serve(node)
 
 
 async def cancel_restores(cluster: Client, name: str) -> list[str]:

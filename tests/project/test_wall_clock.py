@@ -41,6 +41,8 @@ ALLOWED_READERS = {
     "cli/commands/check.py": "the remaining validity of certificates",
     "cli/output/columns.py": "display of an object's age",
     "drill/clone.py": "whether a file has just changed, according to its timestamps",
+    "reconciler/drill_backups.py": "display of the age of the restored data",
+    "resources/postgresql/restore/restorer.py": "whether the time that a user wants to restore has come yet",
     "reconciler/drill_scheduler.py": "the scheduled times of drills",
     "directories/storage/local_replica.py": "the time of the last comparison; a clock jump only shifts the next one",
     "monitors/host_metrics.py": "display of a machine's clock",

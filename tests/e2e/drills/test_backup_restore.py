@@ -1,13 +1,15 @@
-"""Test that one backup serves a drill and a point-in-time restore on a real cluster."""
+"""Test restores and drills from a backup on a real cluster, with the commands that an administrator types."""
 
 from __future__ import annotations
 
 import json
+import subprocess
 
 import pytest
 
 from hasys.lab import database
-from hasys.lab.cluster import CommandFailed
+from hasys.lab.cluster import CommandFailed, group_of
+from hasys.lab.shell import until
 from tests.support.databases.restore import backed_up_database
 from tests.support.messages import has_message
 
@@ -56,3 +58,41 @@ def test_a_drill_starts_the_backup_and_fails_if_it_is_damaged() -> None:
             cluster.hasys("drill", "db", "--from-backup", timeout=180)
         assert has_message(cluster.hasys("status"), "postgresql_backup.pgbackrest_failed")
         assert db.sql("select count(*) from t") == ["2"]
+
+
+@pytest.mark.deep
+def test_a_group_that_has_lost_its_files_on_all_nodes_is_restored_with_every_commit() -> None:
+    """The WAL survives, as it does on a disk of its own."""
+    with backed_up_database("--full-every", "0s") as db:
+        cluster = db.cluster
+        db.sql("insert into t values (1)")
+        for name in ("n2", "n1"):
+            data = f"/var/lib/postgresql/{database.version()}/main"
+            cluster.machine(name).run("rm", "-r", f"{data}/base", f"{data}/global")
+            cluster.machine(name).kill("postgres")
+        cluster.wait(lambda status: group_of(status, "db")["phase"] in ("Failed", "Blocked"), 120, "the group to fail")
+        cluster.hasys("postgresql", "restore", "db", "--latest", "--yes", timeout=300)
+        assert db.sql("select n from t") == ["1"]
+        cluster.wait_redundant("db", timeout=180)
+
+
+@pytest.mark.deep
+def test_a_restore_survives_a_power_loss_of_all_members_after_the_group_has_stopped() -> None:
+    with backed_up_database("--full-every", "0s") as db:
+        cluster = db.cluster
+        db.sql("insert into t values (1)")
+        (before,) = db.sql("select now()")
+        db.sql("delete from t")
+        arguments = ("postgresql", "restore", "db", "--time", before, "--yes")
+        with subprocess.Popen(cluster.lab.client.command(*cluster.command(*arguments))) as command:
+            try:
+                journal = cluster.machine("n1").disk / f"var-lib-postgresql/{database.version()}/main.hasys-restore"
+                until((journal / "journal.json").exists, 180, "the restore to be committed", every=0.005)
+                for member in cluster.members:
+                    cluster.lab.power_off(member)
+            finally:
+                command.kill()
+        cluster.restore()
+        cluster.hasys(*arguments, timeout=300)
+        assert db.sql("select n from t") == ["1"]
+        cluster.wait_redundant("db", timeout=180)

@@ -8,6 +8,7 @@ of the tutorial and the guides belongs to a test.
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -65,3 +66,13 @@ def page(request: pytest.FixtureRequest, servers: Servers) -> Reader:
     """Return a reader of the page that the test's marker names."""
     name, *headings = request.node.get_closest_marker("page").args
     return Reader(servers, name, headings)
+
+
+@pytest.fixture
+def share(tmp_path: Path) -> Iterator[str]:
+    """Yield a device that stands in for the NFS share. The machines have one kernel, so all can mount it at once."""
+    image = tmp_path / "share.img"
+    subprocess.run(["mkfs.ext4", "-q", str(image), "500M"], check=True, capture_output=True)
+    device = subprocess.check_output(["losetup", "--find", "--show", str(image)], text=True).strip()
+    yield device
+    subprocess.run(["losetup", "--detach", device], check=True)

@@ -5,12 +5,10 @@ import pytest
 from tests.e2e.manual.expectations import expect_phrases, run_inline
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
-from tests.e2e.manual.test_postgresql_backup import LOCAL_PSQL, MOUNT, share
-
-__all__ = ["share"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
+LOCAL_PSQL = "cd / && runuser -u postgres -- psql -At -v ON_ERROR_STOP=1"
 CLIENT_PSQL = "PGPASSWORD=secret psql -h 192.0.2.120 -U postgres shop -At -c"
 
 
@@ -27,7 +25,7 @@ def test_postgresql_restore(share: str, servers: Servers, page: Reader) -> None:
     n1.run(f"{LOCAL_PSQL} shop -c \"create table orders as select 'keyboard' as item\"")
     run_inline(servers, "n1", "hasys module install postgresql --group db --set address=192.0.2.120/24")
     for machine in (n1, n2):
-        machine.run(f"mkdir /mnt/backup && {MOUNT}")
+        machine.run("mkdir /mnt/backup && mount /dev/sdb /mnt/backup")
     servers.wait_redundant("db")
     servers.follow("guides/postgresql-backup.md", "Set up backups")
     servers.wait_success("n1", "hasys events | grep 'completed a backup'")

@@ -63,6 +63,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
         "cli/commands/what_if.py", "cli/output/site_takeover_forecast.py", "cli/output/lost_node_state_masking.py",
         "node/doctor/",
+        "reconciler/drill_backups.py",
         "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
         "store/leader/cluster_status_builder.py", "workflows/node_preparation.py",
         "store/backup_restore.py", "workflows/replica_rebuild.py",

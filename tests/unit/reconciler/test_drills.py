@@ -78,7 +78,7 @@ async def test_drill_is_inconclusive_when_its_processes_are_killed(coordinator, 
 
 
 async def test_timeout_is_inconclusive_during_clone_but_failure_during_steps(coordinator, monkeypatch):
-    async def execute(drill):
+    async def execute(drill, restored):
         if begins:
             drill.report.began.GetCurrentTime()
         await anyio.sleep_forever()

@@ -68,6 +68,11 @@ function Replica({ replica }: { replica: DatabaseReplicaView }) {
         <Configuration replica={replica} />
         <Slots replica={replica} />
         <DatabaseBackups status={details?.backup} />
+        {details?.restore && (
+          <div className="small warn">
+            {t(`database.restore${details.restore.state}`, { label: details.restore.backup })}
+          </div>
+        )}
         {replica.message && <div className="small">{replica.message}</div>}
       </div>
       <Health condition={CONDITIONS[replica.state] ?? 'silent'}>{translateLabel(replica.state)}</Health>

@@ -18,6 +18,7 @@ from hasys.cli.output_translation import echo, translate
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam
 from hasys.model.coded_messages import msg
+from hasys.model.errors import Unavailable, Unknown
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql_lookup import find_database
@@ -172,7 +173,7 @@ def _confirm(job: Restore) -> None:
     try:
         is_confirmed = click.confirm(translate(question, err=True), err=True)
     except click.Abort:  # The recovery may have taken hours, so a missing terminal must not discard it.
-        _print_how_to_continue(job)
+        _print_how_to_continue(job, " --yes")
         raise
     if not is_confirmed:
         run_with_client(job.discard)
@@ -183,12 +184,12 @@ def _install(job: Restore) -> RecoveryResult:
     echo(msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=job.group), err=True)
     try:
         return run_with_client(job.install)
-    except KeyboardInterrupt:
+    except (KeyboardInterrupt, Unavailable, Unknown):  # The group may be stopped.
         _print_how_to_continue(job)
         raise
 
 
-def _print_how_to_continue(job: Restore) -> None:
+def _print_how_to_continue(job: Restore, further_options: str = "") -> None:
     target = job.target
     option = next(
         (f"--{name} {shlex.quote(value)}" for name in ("time", "lsn", "name") if (value := getattr(target, name))),
@@ -199,7 +200,7 @@ def _print_how_to_continue(job: Restore) -> None:
             "cli_restore_database.interrupted",
             "the restore is unfinished; to continue, repeat the command with {option}; to give it up, run 'hasys "
             "postgresql restore {group} --cancel' and 'hasys start {group}'",
-            option=option,
+            option=option + further_options,
             group=job.group,
         ),
         err=True,

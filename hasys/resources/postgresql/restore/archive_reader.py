@@ -64,7 +64,7 @@ def read_first_time(cluster: PostgresCluster, segments: Sequence[Path], start: i
 
     A promotion writes a record with its time at the start of the new timeline. The call blocks.
     """
-    argv = [cluster.program("pg_waldump"), "-n", str(MAX_DUMPED_RECORDS), "-s", control_data.format_lsn(start)]
+    argv = [*cluster.command("pg_waldump"), "-n", str(MAX_DUMPED_RECORDS), "-s", control_data.format_lsn(start)]
     try:
         result = subprocess.run(
             [*argv, segments[0], segments[-1]],

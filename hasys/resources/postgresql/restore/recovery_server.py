@@ -39,7 +39,7 @@ EXIT_TIMEOUT_SECONDS = 5.0
 """The time in which a server that has stopped answering must exit, so that its own error can be reported."""
 QUERY_TIMEOUT_SECONDS = 120.0
 """The timeout for a query. The recovery may saturate the disk."""
-ARCHIVE_OPTIONS = ("--no-archive-async", "--log-level-console=off", "--log-level-stderr=error")
+_ARCHIVE_OPTIONS = ("--no-archive-async", "--log-level-console=off", "--log-level-stderr=error")
 """The options of ``archive-get``. The spool of the asynchronous mode belongs to the real server."""
 _SETTINGS = {
     "listen_addresses": "",
@@ -48,6 +48,7 @@ _SETTINGS = {
     "fsync": "off",  # A recovery that is interrupted starts again from the backup.
     "shared_buffers": "128MB",
     "huge_pages": "off",
+    "dynamic_shared_memory_type": "mmap",  # A killed server then leaves nothing in /dev/shm.
     "wal_level": "logical",
     "max_replication_slots": "100",  # The replication origins of subscriptions count too.
     "max_standby_archive_delay": "0",
@@ -64,8 +65,8 @@ _BIND_SCRIPT = 'while [ "$1" != -- ]; do mount -n --bind "$1" "$2" || exit; shif
 _FETCH_SCRIPT = """\
 grep -qxF -e "$1" {work}/files || exit 1
 [ -e {wal}/"$1" ] && {{ cp {wal}/"$1" "$2" || exit 255; exit 0; }}
-{archive_get} "$1" "$2" 2>{work}/error && exit 0
-echo "cannot fetch $1" >>{work}/error
+{archive_get} "$1" "$2" 2>{work}/output && exit 0
+echo "archive-get $1 failed" | cat - {work}/output >{work}/error
 exit 255
 """
 """The ``restore_command``. PostgreSQL takes any exit status below 126 for the end of the WAL, so errors use 255."""
@@ -162,7 +163,7 @@ class RecoveryServer(PostgresServer):
 
     def _write_config(self, tool: PgBackRest, files: list[str]) -> None:
         work, user = self._area.work, self.cluster.user
-        archive_get = tool.argv("archive-get", f"--pg1-path={self.cluster.data}", *ARCHIVE_OPTIONS)
+        archive_get = tool.argv("archive-get", f"--pg1-path={self.cluster.data}", *_ARCHIVE_OPTIONS)
         script = _FETCH_SCRIPT.format(
             work=shlex.quote(str(work)), wal=shlex.quote(str(self._area.wal)), archive_get=shlex.join(archive_get)
         )
@@ -189,7 +190,7 @@ class RecoveryServer(PostgresServer):
 
     def _read_fetch_error(self) -> str:
         with suppress(OSError):
-            if "cannot fetch" in (output := (self._area.work / "error").read_text("utf-8", "replace")):
+            if output := (self._area.work / "error").read_text("utf-8", "replace"):
                 return describe_failure(output)
         return ""
 

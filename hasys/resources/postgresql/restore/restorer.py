@@ -116,17 +116,24 @@ class Restorer:
             job.ended.set()
 
     async def prepare(self, target: RecoveryTarget, record: ReplicaRecord) -> RecoveryResult:
-        """Recover to ``target`` in the staging area, while the database keeps running."""
+        """Recover to ``target`` in the staging area, while the database keeps running.
+
+        A repeated call for the end of the WAL replays what the database has written since.
+        """
         if target.time and datetime.fromisoformat(target.time) > datetime.now(UTC):
             raise Refused(msg("postgresql_restore.future", "{target} is in the future", target=target.time))
         async with self._lock:
             journal = await self._read_reversible_journal()
             if journal is not None and (journal.target, journal.epoch) == (target, record.epoch):
                 return journal.result
-            if (prepared := self._prepared) is not None and (prepared.target, prepared.epoch) == (target, record.epoch):
+            prepared = self._prepared
+            if prepared is None or (prepared.target, prepared.epoch) != (target, record.epoch):
+                await self._discard()
+                recovery = Recovery(self._context, self._area, self._threads, self._report_progress)
+            elif target.is_latest:
+                recovery = prepared.recovery
+            else:
                 return prepared.result
-            await self._discard()
-            recovery = Recovery(self._context, self._area, self._threads, self._report_progress)
             result = await self._recover(recovery, target, record)
             self._prepared = _Prepared(target, recovery, result, record.epoch)
             self._report(pb.PostgreSQLRestore(state="Prepared", backup=result.backup))

@@ -37,7 +37,7 @@ LATEST = RecoveryTarget()
 
 @asynccontextmanager
 async def database_with_backup(
-    *, plain: bool = False, customize: Callable[[Node], None] = lambda node: None
+    *, plain: bool = False, options: str = "", customize: Callable[[Node], None] = lambda node: None
 ) -> AsyncIterator[tuple[Environment, Repository]]:
     """Yield two nodes whose table has the row 0, with a repository that has one backup."""
     async with create_environment(2, plain=plain) as env:
@@ -46,6 +46,7 @@ async def database_with_backup(
         await env.settle()
         await env.primary.query("insert into r values (0)")
         repository = Repository(env)
+        repository.config.write_text(repository.config.read_text() + options)
         repository.enable()
         await repository.wait_for_event(env.primary, "BackupCompleted")
         await wait_past_backup(env)
@@ -150,7 +151,6 @@ async def test_latest_includes_the_commits_made_during_the_recovery() -> None:
         await write_segments(primary, range(1, 3))
         await insert(env, 3)
         await primary.power_off()
-        await primary.replica.restorer.prepare(LATEST, env.store.record)
         assert (await primary.replica.restorer.commit(LATEST, env.store.record)).is_complete
         await env.promote(primary)
         await env.wait_for_sync_standby(primary)
@@ -187,6 +187,15 @@ async def test_an_unreachable_target_is_refused_while_the_database_keeps_running
         await assert_refused(primary, after_gap, "postgresql_restore.archive_gap")
         assert (env.store.record.line, await primary.rows()) == (record.line, list(range(8)))
         assert await restore(primary, before_gap) == [0, 1]
+
+
+async def test_the_users_pgbackrest_options_apply_except_those_that_restore_less() -> None:
+    options = "repo1-cipher-type=aes-256-cbc\nrepo1-cipher-pass=words\ndelta=y\ndb-exclude=postgres\n"
+    async with database_with_backup(options=options + "recovery-option=recovery_target=immediate\n") as (env, _):
+        await fail_over(env)
+        target = await insert(env, 1)
+        await insert(env, 2)
+        assert await restore(env.primary, target) == [0, 1]
 
 
 async def test_the_recovery_passes_a_higher_max_connections() -> None:
