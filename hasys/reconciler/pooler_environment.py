@@ -8,7 +8,7 @@ from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.postgresql import PostgresReplicaManager
 from hasys.resources import spec_defaults
-from hasys.resources.pooler.interfaces import PooledDatabase, PoolerEnvironment, Primary
+from hasys.resources.pooler.interfaces import PooledDatabase, PoolerEnvironment, Primary, Server
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -29,11 +29,19 @@ def _find_database(cache: ObjectCache, replicas: PostgresReplicaManager, spec: p
         return None
     record, assignment = managed.record, group.status.assignment
     is_moving = assignment.node != record.primary
-    addresses = tuple(cache.nodes.get(record.primary, pb.Node()).spec.addresses)
     is_lost = is_moving and assignment.revoked and record.epoch <= assignment.previous_epoch
-    primary = Primary(record.primary, addresses, record.line) if addresses and not is_lost else None
-    context = replica.context
-    return PooledDatabase(context.cluster, context.password, primary, is_stop_expected=is_moving or assignment.stopped)
+    server = None if is_lost else _find_server(cache, record.primary)
+    return PooledDatabase(
+        replica.context.cluster,
+        replica.context.password,
+        primary=Primary(server, record.line) if server else None,
+        successor=_find_server(cache, assignment.node) if is_moving else None,
+        is_stop_expected=is_moving or assignment.stopped,
+    )
+
+
+def _find_server(cache: ObjectCache, node: str) -> Server | None:
+    return Server(node, tuple(cache.nodes[node].spec.addresses)) if node in cache.nodes else None
 
 
 def _find_listen_addresses(cache: ObjectCache, node: str, group: str) -> Sequence[str]:

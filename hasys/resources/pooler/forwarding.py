@@ -7,7 +7,7 @@ so a planned move, a restart and a crash all end in the same way: the next succe
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NoReturn
 
 import anyio
@@ -18,7 +18,7 @@ from hasys.model.errors import HasysError
 from hasys.resources.pooler import access_rules
 from hasys.resources.pooler.admin_console import AdminConsole
 from hasys.resources.pooler.config_files import ConfigFiles
-from hasys.resources.pooler.interfaces import PooledDatabase, Primary
+from hasys.resources.pooler.interfaces import PooledDatabase, Primary, Server
 from hasys.resources.pooler.primary_session import PrimarySession, ServerIdentity, is_server_up, open_session
 from hasys.resources.postgresql.remote_primary_queries import UpstreamUnavailable
 
@@ -58,69 +58,80 @@ class ForwardingController:
         self._is_admitted = False
         """Whether pg_hba.conf of the primary has a rule for this node."""
         self._needs_reload = True
-        self._has_former_servers = False
-        """Whether PgBouncer may still have connections to a former primary."""
+        self._is_redirected = False
+        """Whether the files name another server than the one to which PgBouncer has forwarded last."""
+        self._copied_source: object = None
+        """The server and the state of its roles and rules from which the files were written."""
         self._refusals = 0
         """The number of consecutive sessions that failed although the primary was up."""
 
     async def write_initial_files(self) -> None:
         """Wait for a primary, and write the files that PgBouncer needs at its start."""
         while True:
-            try:
-                database, primary = self._require_primary()
-                async with open_session(database, primary, self._pause_timeout) as session:
-                    await self._copy_configuration(session, database, await _identify(session, primary))
-                if self._is_admitted:
-                    return
-                self._on_problem(self._access_problem)
-            except UpstreamUnavailable as e:
-                self._on_problem(str(e))
+            database = self._get_database()
+            if database is None or database.primary is None:
+                self._on_problem(_explain_missing_primary(database))
+            else:
+                try:
+                    async with open_session(database, database.primary.server, self._pause_timeout) as session:
+                        await self._copy_configuration(session, database, await session.identify())
+                    if self._is_admitted:
+                        return
+                    self._on_problem(self._access_problem)
+                except UpstreamUnavailable as e:
+                    self._on_problem(str(e))
             await anyio.sleep(POLL_SECONDS)
 
     async def run(self) -> NoReturn:
-        """Control PgBouncer until cancelled, and leave it as it is then."""
+        """Control PgBouncer until cancelled, and leave it as it is then.
+
+        When the session on the primary ends during a move, the next one is on the successor. That server is still a
+        standby then, so the login and the reload of PgBouncer overlap with its promotion.
+        """
+        server: Server | None = None
+        delay = FAST_POLL_SECONDS
         while True:
-            primary = self._current_primary()
+            servers, progress = self._get_servers(), (self._served, self._paused_at)
+            server = next((other for other in servers if other != server), servers[0]) if servers else None
             async with anyio.create_task_group() as tasks:
-                tasks.start_soon(self._serve, primary)
-                while self._current_primary() == primary:
-                    paused_for = 0.0 if self._paused_at is None else anyio.current_time() - self._paused_at
-                    if paused_for > LONG_PAUSE_SECONDS:
-                        self._on_problem(msg("pooler.holding", "holding clients: {cause}", cause=self._obstacle))
-                    await anyio.sleep(FAST_POLL_SECONDS if 0 < paused_for < LONG_PAUSE_SECONDS else POLL_SECONDS)
+                tasks.start_soon(self._cancel_when_obsolete, server, tasks.cancel_scope)
+                await self._try_session(server)
+                is_long = self._paused_at is None or self._paused_for() > LONG_PAUSE_SECONDS
+                limit = MAX_RETRY_SECONDS if is_long else POLL_SECONDS
+                delay = min(2 * delay, limit) if progress == (self._served, self._paused_at) else FAST_POLL_SECONDS
+                await anyio.sleep(delay)
                 tasks.cancel_scope.cancel()
 
-    def _current_primary(self) -> Primary | None:
+    async def _cancel_when_obsolete(self, server: Server | None, scope: anyio.CancelScope) -> None:
+        """Report a long pause, and end the session on a server that no longer matters, because that one may hang."""
+        while server in (self._get_servers() or [None]):
+            if self._paused_for() > LONG_PAUSE_SECONDS:
+                self._on_problem(msg("pooler.holding", "holding clients: {cause}", cause=self._obstacle))
+            await anyio.sleep(self._poll_interval())
+        scope.cancel()
+
+    async def _try_session(self, server: Server | None) -> None:
+        """Forward to ``server`` once it is the primary. Return when the session fails or a hold has ended."""
         database = self._get_database()
-        return None if database is None else database.primary
-
-    async def _serve(self, primary: Primary | None) -> NoReturn:
-        """Forward to ``primary`` whenever that is possible."""
-        delay = FAST_POLL_SECONDS
-        self._refusals = 0
-        while True:
+        try:
+            if database is None or server is None:
+                self._obstacle = _explain_missing_primary(database)
+                await self._pause()
+                return
+            if self._served is not None and self._served != database.primary:
+                await self._pause()
             try:
-                if self._served not in (None, primary):
-                    await self._pause()
-                try:
-                    await self._run_session()
-                    delay = FAST_POLL_SECONDS
-                except UpstreamUnavailable as e:
-                    await self._handle_lost_session(e)
-            except (HasysError, OSError) as e:
-                self._obstacle = str(e)
-                self._on_problem(str(e))
-            await anyio.sleep(delay)
-            delay = min(2 * delay, MAX_RETRY_SECONDS)
-
-    async def _run_session(self) -> None:
-        """Forward until the primary asks for a hold, and return when that hold has ended."""
-        database, primary = self._require_primary()
-        async with open_session(database, primary, self._pause_timeout) as session:
-            server = await _identify(session, primary)
-            self._refusals = 0
-            await self._forward_until_hold(session, database, primary, server)
-            await self._hold(session)
+                async with open_session(database, server, self._pause_timeout) as session:
+                    identity = await session.identify()
+                    self._refusals = 0
+                    if primary := await self._wait_for_promotion(session, database, server, identity):
+                        await self._forward_until_hold(session, database, primary, identity)
+                    await self._hold(session)
+            except UpstreamUnavailable as e:
+                await self._handle_lost_session(e)
+        except (HasysError, OSError) as e:
+            self._obstacle = str(e)
+            self._on_problem(str(e))
 
     async def _handle_lost_session(self, error: UpstreamUnavailable) -> None:
         """Pause, unless the primary keeps running and only refuses this session, for example because it is full."""
@@ -129,12 +140,12 @@ class ForwardingController:
             await self._pause()
         database = self._get_database()
         if (
-            isinstance(error, _NotPrimary)
-            or database is None
+            database is None
             or database.is_stop_expected
+            or self._is_redirected
             or self._served is None
             or database.primary != self._served
-            or not await is_server_up(database, self._served)
+            or not await is_server_up(database, self._served.server)
         ):
             self._refusals = 0
             return
@@ -143,29 +154,49 @@ class ForwardingController:
             await self._resume(self._served)
             self._on_problem(str(error))
 
+    async def _wait_for_promotion(
+        self, session: PrimarySession, database: PooledDatabase, server: Server, identity: ServerIdentity
+    ) -> Primary | None:
+        """Wait until the replica record names the server and its timeline. Return None if a hold is requested first."""
+        primary = self._get_primary()
+        while primary is None or (primary.server, primary.timeline) != (server, identity.timeline):
+            self._obstacle = _explain_missing_primary(database)
+            await self._pause()
+            if await session.is_hold_requested():
+                return None
+            await self._refresh_configuration(session, database, identity)
+            with anyio.move_on_after(POLL_SECONDS):
+                while self._get_primary() == primary:  # noqa: ASYNC110  # The cache offers no event.
+                    await anyio.sleep(self._poll_interval())
+            primary, identity = self._get_primary(), await session.identify()
+        return primary
+
     async def _forward_until_hold(
-        self, session: PrimarySession, database: PooledDatabase, primary: Primary, server: ServerIdentity
+        self, session: PrimarySession, database: PooledDatabase, primary: Primary, identity: ServerIdentity
     ) -> None:
-        fingerprint, next_access_check, is_resumed = None, 0.0, False
-        self._has_former_servers |= self._served not in (None, primary)
+        next_refresh, is_resumed = 0.0, False
         while not await session.is_hold_requested():
-            if anyio.current_time() >= next_access_check:
-                next_access_check = anyio.current_time() + ACCESS_CHECK_SECONDS
-                if fingerprint != (fingerprint := await session.read_access_fingerprint()):
-                    await self._copy_configuration(session, database, server)
-                await self._apply_configuration()
+            if anyio.current_time() >= next_refresh:
+                next_refresh = anyio.current_time() + ACCESS_CHECK_SECONDS
+                await self._refresh_configuration(session, database, identity)
             if not is_resumed:
+                if self._is_redirected or self._served not in (None, primary):
+                    await self._pause()
+                    await self._console.disconnect_servers()
+                    self._is_redirected = False
                 await self._resume(primary)
                 is_resumed = True
             self._on_problem(self._access_problem)
-            latest = self._get_database()
-            await anyio.sleep(FAST_POLL_SECONDS if latest is not None and latest.is_stop_expected else POLL_SECONDS)
+            await anyio.sleep(self._poll_interval())
 
-    async def _apply_configuration(self) -> None:
-        if self._has_former_servers:
-            await self._pause()
-            await self._console.disconnect_servers()
-            self._has_former_servers = False
+    async def _refresh_configuration(
+        self, session: PrimarySession, database: PooledDatabase, identity: ServerIdentity
+    ) -> None:
+        source = identity.host, database.cluster.port, await session.read_access_fingerprint()
+        if source != self._copied_source:
+            self._copied_source = None
+            await self._copy_configuration(session, database, identity)
+            self._copied_source = source
         if self._needs_reload:
             await self._console.reload()
             self._needs_reload = False
@@ -188,7 +219,7 @@ class ForwardingController:
             self._record_event("PoolerPauseTimedOut", cause)
         await session.confirm_hold()
         while await session.is_hold_requested():  # noqa: ASYNC110  # The server offers no event.
-            await anyio.sleep(POLL_SECONDS)
+            await anyio.sleep(self._poll_interval())
 
     async def _pause(self) -> None:
         if self._paused_at is None:
@@ -199,32 +230,41 @@ class ForwardingController:
         paused_at, self._paused_at, self._served = self._paused_at, None, primary
         await self._console.resume()
         if paused_at is not None:
-            cause = msg("pooler.resumed", "forwarding the held clients to {node}", node=primary.node)
+            cause = msg("pooler.resumed", "forwarding the held clients to {node}", node=primary.server.node)
             self._record_event("PoolerResumed", cause, anyio.current_time() - paused_at)
 
-    def _require_primary(self) -> tuple[PooledDatabase, Primary]:
+    def _get_primary(self) -> Primary | None:
         database = self._get_database()
-        if database is None:
-            raise _NotPrimary(no_replica_message())
-        if database.primary is None:
-            raise _NotPrimary(_no_primary_message())
-        return database, database.primary
+        return None if database is None else database.primary
+
+    def _get_servers(self) -> Sequence[Server]:
+        database = self._get_database()
+        return () if database is None else database.servers
+
+    def _paused_for(self) -> float:
+        return 0.0 if self._paused_at is None else anyio.current_time() - self._paused_at
+
+    def _poll_interval(self) -> float:
+        if self._paused_at is not None:
+            return FAST_POLL_SECONDS if self._paused_for() < LONG_PAUSE_SECONDS else POLL_SECONDS
+        database = self._get_database()
+        return FAST_POLL_SECONDS if database is not None and database.is_stop_expected else POLL_SECONDS
 
     async def _copy_configuration(
-        self, session: PrimarySession, database: PooledDatabase, server: ServerIdentity
+        self, session: PrimarySession, database: PooledDatabase, identity: ServerIdentity
     ) -> None:
         """Write the address, the roles and the access rules of the primary to the files of PgBouncer."""
         roles, rules = await session.read_roles(), await session.read_rules()
 
         def write() -> None:
-            if self._files.write_server(server.host, database.cluster.port):
-                self._needs_reload = self._has_former_servers = True
+            if self._files.write_server(identity.host, database.cluster.port):
+                self._needs_reload = self._is_redirected = True
             self._needs_reload |= self._files.write_users(access_rules.render_users(roles))
             if rules is not None:  # Otherwise the previous rules remain in effect, as they do in the server.
                 self._needs_reload |= self._files.write_rules(access_rules.render_rules(rules, roles))
 
         await to_thread.run_sync(write)
-        rule = access_rules.find_rule_for_pooler(rules or (), server.source)
+        rule = access_rules.find_rule_for_pooler(rules or (), identity.source)
         self._is_admitted = rule is not None
         if rules is None:
             self._access_problem = msg(
@@ -234,26 +274,15 @@ class ForwardingController:
             self._access_problem = msg(
                 "pooler.not_admitted",
                 "pg_hba.conf of the primary does not admit the pooler's address {address} with a password",
-                address=server.source,
+                address=identity.source,
             )
         else:
             self._access_problem = ""
-
-
-class _NotPrimary(UpstreamUnavailable):
-    """The replica record names no primary, or the server that answered is not that primary."""
 
 
 def no_replica_message() -> str:
     return msg("pooler.no_replica", "this node has no replica of the database")
 
 
-def _no_primary_message() -> str:
-    return msg("pooler.no_primary", "the database has no primary")
-
-
-async def _identify(session: PrimarySession, primary: Primary) -> ServerIdentity:
-    server = await session.identify()
-    if server.timeline != primary.timeline:
-        raise _NotPrimary(_no_primary_message())
-    return server
+def _explain_missing_primary(database: PooledDatabase | None) -> str:
+    return no_replica_message() if database is None else msg("pooler.no_primary", "the database has no primary")

@@ -9,11 +9,18 @@ from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 
 
 @dataclass(frozen=True, slots=True)
-class Primary:
-    """One run of a primary. Every promotion, including a restart in place, begins a new timeline."""
+class Server:
+    """The PostgreSQL server of one node."""
 
     node: str
     addresses: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Primary:
+    """One run of a primary. Every promotion, including a restart in place, begins a new timeline."""
+
+    server: Server
     timeline: int
 
 
@@ -27,8 +34,15 @@ class PooledDatabase:
     """The password of the role ``hasys``."""
     primary: Primary | None
     """The primary in the replica record, or None if there is none or its node is lost."""
+    successor: Server | None = None
+    """The server that is about to be promoted, while the group of the database is moving."""
     is_stop_expected: bool = False
-    """Whether the group of the database is moving or stopping."""
+    """Whether that group is moving or stopping."""
+
+    @property
+    def servers(self) -> Sequence[Server]:
+        """The primary and its successor, in that order, as far as they exist."""
+        return [server for server in (self.primary.server if self.primary else None, self.successor) if server]
 
 
 @dataclass(frozen=True, slots=True)

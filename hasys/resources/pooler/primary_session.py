@@ -19,7 +19,7 @@ from anyio.streams.buffered import BufferedByteReceiveStream
 
 from hasys.model.coded_messages import msg
 from hasys.resources.pooler.access_rules import Role, Rule
-from hasys.resources.pooler.interfaces import PooledDatabase, Primary
+from hasys.resources.pooler.interfaces import PooledDatabase, Server
 from hasys.resources.postgresql.client_hold import FORWARDING_PREFIX, HOLD_REQUEST_NAME, HOLDING_NAME
 from hasys.resources.postgresql.remote_primary_queries import UpstreamUnavailable, libpq_environment
 from hasys.resources.postgresql.settings import DATABASE, ROLE
@@ -129,20 +129,18 @@ class PrimarySession:
 
 
 @asynccontextmanager
-async def open_session(
-    database: PooledDatabase, primary: Primary, pause_timeout: float
-) -> AsyncIterator[PrimarySession]:
+async def open_session(database: PooledDatabase, server: Server, pause_timeout: float) -> AsyncIterator[PrimarySession]:
     """Open a session whose name says that this pooler may forward. The first query reports a failure to connect."""
     environment = {**libpq_environment(database.password), "LC_ALL": "C"}
     environment["PGAPPNAME"] = f"{FORWARDING_PREFIX}{pause_timeout:g}"
     environment["PGOPTIONS"] += f" {_KEEPALIVES} -c client_min_messages=error"
-    argv = [*database.cluster.command("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", _conninfo(database, primary)]
+    argv = [*database.cluster.command("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", _conninfo(database, server)]
     try:
         psql = await anyio.open_process(argv, env=environment, cwd="/")
     except OSError as e:
         raise UpstreamUnavailable(f"{argv[0]}: {e.strerror}") from None
     try:
-        yield PrimarySession(psql, primary.node)
+        yield PrimarySession(psql, server.node)
     finally:
         with anyio.CancelScope(shield=True):
             with suppress(ProcessLookupError):
@@ -150,9 +148,9 @@ async def open_session(
             await psql.aclose()
 
 
-async def is_server_up(database: PooledDatabase, primary: Primary) -> bool:
+async def is_server_up(database: PooledDatabase, server: Server) -> bool:
     """Return whether the server is neither starting nor stopping, even if it would refuse a login."""
-    for address in primary.addresses:
+    for address in server.addresses:
         argv = [*database.cluster.command("pg_isready"), "-q", "-h", address, "-p", str(database.cluster.port)]
         with suppress(OSError):
             result = await anyio.run_process([*argv, "-U", ROLE], check=False, stdin=subprocess.DEVNULL, cwd="/")
@@ -161,5 +159,5 @@ async def is_server_up(database: PooledDatabase, primary: Primary) -> bool:
     return False
 
 
-def _conninfo(database: PooledDatabase, primary: Primary) -> str:
-    return f"host={','.join(primary.addresses)} port={database.cluster.port} user={ROLE} dbname={DATABASE}"
+def _conninfo(database: PooledDatabase, server: Server) -> str:
+    return f"host={','.join(server.addresses)} port={database.cluster.port} user={ROLE} dbname={DATABASE}"
