@@ -52,6 +52,8 @@ def render_check_file(settings: Mapping[str, object]) -> str:
 
     PgBouncer has no option that only checks a file.
     """
+    if settings.keys() & {"client_tls_cert_file", "client_tls_key_file"}:  # Without TLS, the files are not read.
+        settings = {"client_tls_sslmode": _DEFAULTS["client_tls_sslmode"], **settings}
     return f"[pgbouncer]\n{_render(settings)}unix_socket_dir =\nauth_type = any\n"
 
 

@@ -124,6 +124,8 @@ class ForwardingController:
                 async with open_session(database, server, self._pause_timeout) as session:
                     identity = await session.identify()
                     self._refusals = 0
+                    if await is_server_up(database, server.addresses[: server.addresses.index(identity.host)]):
+                        return  # The server started between two attempts. The first address is the preferred one.
                     if primary := await self._wait_for_promotion(session, database, server, identity):
                         await self._forward_until_hold(session, database, primary, identity)
                     await self._hold(session)
@@ -145,7 +147,7 @@ class ForwardingController:
             or self._is_redirected
             or self._served is None
             or database.primary != self._served
-            or not await is_server_up(database, self._served.server)
+            or not await is_server_up(database, self._served.server.addresses)
         ):
             self._refusals = 0
             return
@@ -182,6 +184,8 @@ class ForwardingController:
             if not is_resumed:
                 if self._is_redirected or self._served not in (None, primary):
                     await self._pause()
+                    if self._served == primary:  # Only the address has changed, and the old one may still work.
+                        await self._console.wait_for_transactions(self._pause_timeout)
                     await self._console.disconnect_servers()
                     self._is_redirected = False
                 await self._resume(primary)

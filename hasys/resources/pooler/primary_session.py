@@ -148,12 +148,14 @@ async def open_session(database: PooledDatabase, server: Server, pause_timeout: 
             await psql.aclose()
 
 
-async def is_server_up(database: PooledDatabase, server: Server) -> bool:
-    """Return whether the server is neither starting nor stopping, even if it would refuse a login."""
-    for address in server.addresses:
+async def is_server_up(database: PooledDatabase, addresses: Sequence[str]) -> bool:
+    """Return whether a server at one of the addresses is neither starting nor stopping, even if it refuses logins."""
+    for address in addresses:
         argv = [*database.cluster.command("pg_isready"), "-q", "-h", address, "-p", str(database.cluster.port)]
         with suppress(OSError):
-            result = await anyio.run_process([*argv, "-U", ROLE], check=False, stdin=subprocess.DEVNULL, cwd="/")
+            result = await anyio.run_process(
+                [*argv, "-U", ROLE, "-t", "1"], check=False, stdin=subprocess.DEVNULL, cwd="/"
+            )
             if result.returncode == 0:
                 return True
     return False
