@@ -97,6 +97,12 @@ class PrimaryRole:
                 errors.append(QueryFailed(cause))
                 tasks.cancel_scope.cancel()
 
+            async def fail_when_exited() -> None:
+                await context.server.wait_until_gone()
+                errors.append(QueryFailed(msg("application.exited", "exited")))
+                tasks.cancel_scope.cancel()
+
+            tasks.start_soon(fail_when_exited)
             tasks.start_soon(context.write_probe.watch, self._on_write_probe_change)
             tasks.start_soon(fail_when_unreachable)
             tasks.start_soon(refresh_primary_config_forever, context)

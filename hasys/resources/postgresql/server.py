@@ -16,6 +16,7 @@ from types import MappingProxyType
 
 import anyio
 
+from hasys.linux import syscalls
 from hasys.linux.disks.process_holders import is_hung_after_kill
 from hasys.linux.procfs import read_value, started_at
 from hasys.model.coded_messages import concat, msg, program_output
@@ -123,6 +124,19 @@ class PostgresServer:
         code = await self._process.wait()
         cause = await self._cause_of_exit() if code else ""
         return ServiceExit(process.describe_exit(code) + (": " + cause if cause else ""), code)
+
+    async def wait_until_gone(self) -> None:
+        """Return as soon as the server has exited. Unlike the other methods, this may overlap any call."""
+        if self._process is None or self._process.exited:
+            return
+        try:
+            pidfd = syscalls.pidfd_open(self._process.pid)
+        except ProcessLookupError:
+            return
+        try:
+            await anyio.wait_readable(pidfd)
+        finally:
+            os.close(pidfd)
 
     async def _cause_of_exit(self) -> str:
         with anyio.move_on_after(self._log_timeout):  # The collector outlives the server to write its last lines.
