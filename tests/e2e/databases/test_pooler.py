@@ -8,6 +8,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import re
 import statistics
 import time
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ import pytest
 
 from hasys.lab.cluster import CommandFailed, group_of
 from hasys.lab.shell import LabError, until
+from hasys.resources.pooler.config_files import PREPARED_STATEMENTS_VERSION
 from tests.support.databases.pooler import (
     IS_INSTALLED,
     PASSWORD,
@@ -72,7 +74,9 @@ def _wait_for_sleeping_query(pooled: PooledCluster, node: str) -> None:
 def test_pgbench_sees_no_error_and_short_pauses_in_switchovers(pooled: PooledCluster) -> None:
     """One pgbench keeps its connections, and another connects for each transaction."""
     before = pooled.count_transactions()
-    steady = Pgbench(pooled, "steady", ["-c", "8", "-R", "100", "-M", "extended"])
+    version = tuple(map(int, re.findall(r"\d+", pooled.cluster.machine("n1").run("pgbouncer", "--version"))[:2]))
+    protocol = "prepared" if version >= PREPARED_STATEMENTS_VERSION else "extended"
+    steady = Pgbench(pooled, "steady", ["-c", "8", "-R", "100", "-M", protocol])
     reconnecting = Pgbench(pooled, "reconnecting", ["-c", "2", "-R", "3", "-C"])
     starts = []
     for _ in range(SWITCHOVERS):
@@ -91,6 +95,23 @@ def test_pgbench_sees_no_error_and_short_pauses_in_switchovers(pooled: PooledClu
     median = statistics.median(pauses)
     print(f"{SWITCHOVERS} switchovers, {len(commits)} commits, pause: median {median:.2f} s, max {pauses[-1]:.2f} s")
     assert median < 1
+
+
+def test_pgbench_sees_no_error_in_restart_for_new_setting_and_in_drain(pooled: PooledCluster) -> None:
+    primary, pooler_node = _separate_groups(pooled)
+    before, pgbench = pooled.count_transactions(), Pgbench(pooled, "maintenance", ["-c", "4", "-R", "50"])
+    pooled.sql_on(primary, "alter system set shared_buffers = '40MB'")
+    pooled.cluster.hasys("postgresql", "reload", "db", timeout=TIMEOUT_SECONDS)
+
+    pooled.cluster.hasys("postgresql", "restart", "db", "--yes", timeout=3 * TIMEOUT_SECONDS)
+    assert pooled.sql("show shared_buffers") == "40MB"
+    primary, _ = _separate_groups(pooled)
+    pooled.cluster.hasys("drain", primary, timeout=TIMEOUT_SECONDS)
+    pooled.cluster.wait_running("db", pooler_node, timeout=TIMEOUT_SECONDS)
+    pooled.cluster.hasys("undrain", primary)
+
+    pooled.wait_for_transactions()
+    assert len(pgbench.finish()) == pooled.count_transactions() - before
 
 
 def test_switchover_waits_for_short_transaction_and_aborts_only_long_one(pooled: PooledCluster) -> None:
@@ -174,7 +195,9 @@ def test_pooler_returns_after_its_process_and_its_node_are_lost(pooled: PooledCl
 def test_roles_and_access_rules_of_primary_apply_to_address_of_client(pooled: PooledCluster) -> None:
     primary, session = pooled.settle(), PsqlSession(pooled)
     clerk = conninfo("clerk")
-    assert "login rejected" in _login_error(pooled, conninfo(options="sslmode=disable"))
+    assert re.search(
+        "login rejected|no authentication method", _login_error(pooled, conninfo(options="sslmode=disable"))
+    )
     assert "login rejected" in _login_error(pooled, conninfo("hasys", database="pgbouncer"))
     pooled.sql_on(primary, f"create role interns; create user clerk password '{PASSWORD}'")
     until(lambda: not _login_error(pooled, clerk), TIMEOUT_SECONDS, "the new role to be admitted")

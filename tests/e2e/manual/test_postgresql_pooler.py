@@ -19,7 +19,7 @@ def test_postgresql_pooler(servers: Servers, page: Reader) -> None:
     assert "192.0.2.12" in page.run_through("psql -h 192.0.2.122")
     assert "db-pooler is Running on n1" in page.run_through("hasys postgresql pooler db")
     assert "default_pool_size = 40" in page.run_through("--set default_pool_size")
-    assert "process up" in n1.run("hasys logs db-pooler").output
+    assert "process up" in n1.run("cat /run/hasys/shop-n1/output/db-pooler/db-pooler.log").output
     assert "db-pooler" in n1.run("hasys unprotect db --yes || true").output
     page.run_rest()
 
