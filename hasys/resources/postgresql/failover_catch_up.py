@@ -41,6 +41,11 @@ select case when pg_is_in_recovery() and current_setting('primary_conninfo') = '
        and wait_event in ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')))
   then {position} else 0 end
 """
+# A server that has replayed no commit since its start knows only the time of its checkpoint.
+_END_OF_DATA_QUERY = """
+select (pg_last_wal_replay_lsn() - '0/0')::bigint, coalesce(pg_last_xact_replay_timestamp(), checkpoint_time)
+from pg_control_checkpoint()
+"""
 _TERMINATE_READERS = (
     "select pg_terminate_backend(pid) from pg_stat_activity where xact_start < now() and pid <> pg_backend_pid()"
 )
@@ -70,14 +75,14 @@ async def catch_up_and_claim(
 
 async def report_possible_loss(context: ReplicaContext, former_primary: str) -> None:
     """Record an event that says where the data of an asynchronous standby ends. Its WAL must have been replayed."""
-    row = (await context.server.session.query(f"select {_POSITION}, pg_last_xact_replay_timestamp()"))[0]
+    row = (await context.server.session.query(_END_OF_DATA_QUERY))[0]
     context.record_event(
         "AsynchronousFailover",
         msg(
             "postgresql.asynchronous_failover",
-            "any commits that {node} acknowledged after {time} (WAL position {position}) are missing",
+            "commits that {node} acknowledged after {time} (WAL position {position}) may be missing",
             node=former_primary,
-            time=f"{row[1].astimezone(UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z" if row[1] else "?",
+            time=f"{row[1].astimezone(UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z",
             position=format_lsn(row[0]),
         ),
     )
