@@ -14,6 +14,8 @@ from hasys.resources.postgresql.synchronous_standby_names import PrimarySnapshot
 
 REJOIN_SECONDS = 5.0
 """The time for which a dropped standby stays out of a set that works without it."""
+RECONNECT_SECONDS = 1.0
+"""The time for which a disconnected standby stays in a quorum. A change of its settings makes it reconnect."""
 
 
 class _WalWindow:
@@ -37,6 +39,7 @@ class StandbyObserver:
         self._recent, self._half_lag, self._full_lag = _WalWindow(), _WalWindow(), _WalWindow()
         self._flushed: dict[str, int] = {}
         """The last known position of each standby, which stays valid while it is disconnected."""
+        self._streamed_at: dict[str, float] = {}
         self._dropped_at: dict[str, float] = {}
         self._started_at = math.inf
 
@@ -55,14 +58,16 @@ class StandbyObserver:
         nodes, remote = [peer.name for peer in peers], {peer.name for peer in peers if peer.is_remote}
         streaming = {standby.name for standby in snapshot.standbys if standby.streams and standby.name in nodes}
         self._flushed |= {name: snapshot.get_standby_flush_lsn(name) for name in streaming}
+        self._streamed_at |= dict.fromkeys(streaming, now)
         caught_up = sync_candidates(snapshot.standbys, tuple(self._recent.samples), now, nodes, remote)
         # A new agent has no samples yet. The members get a moment to reach the first one.
         is_early = now < self._started_at + MAX_LAG_SECONDS
         within_lag = {name for name in nodes if is_early or self._flushed.get(name, 0) >= full_lag}
         if policy.mode is Mode.ASYNCHRONOUS:
             joinable = {name for name in streaming if self._flushed[name] >= max(half_lag, floor)}
-        else:  # A failover needs the members of a quorum, so one that is disconnected leaves at once.
-            joinable, within_lag = set(caught_up), within_lag & streaming
+        else:  # A failover needs the members of a quorum, so one that is disconnected leaves although it lacks nothing.
+            connected = {name for name, time in self._streamed_at.items() if now < time + RECONNECT_SECONDS}
+            joinable, within_lag = set(caught_up), within_lag & connected
         releasing = {name for name in nodes if f"{RELEASE_REQUEST_PREFIX}{name}" in snapshot.session_names}
         waiting = {name for name, time in self._dropped_at.items() if now < time + REJOIN_SECONDS}
         return Observation(peers, caught_up, joinable - releasing - waiting, within_lag, releasing)

@@ -100,3 +100,11 @@ def test_asynchronous_standby_joins_only_above_the_floor_and_after_a_delay():
     observer.record_drop("n2", 0)
     assert not observer.observe(snapshot(101, n2=101), PEERS, ASYNCHRONOUS, 101, 1).joinable
     assert observer.observe(snapshot(101, n2=101), PEERS, ASYNCHRONOUS, 101, REJOIN_SECONDS).joinable == {"n2"}
+
+
+def test_member_of_a_quorum_may_reconnect_but_not_stay_disconnected():
+    observer = StandbyObserver()
+    observer.observe(snapshot(100, n2=100), PEERS, QUORUM, 0, 0)
+    observer.observe(snapshot(100, n2=100), PEERS, QUORUM, 0, 10)
+    assert observer.observe(snapshot(100), PEERS, QUORUM, 0, 10.5).within_lag == {"n2"}
+    assert not observer.observe(snapshot(100), PEERS, QUORUM, 0, 11).within_lag
