@@ -15,7 +15,7 @@ def test_postgresql_replication(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", "w", software=["postgresql"])
     tutorial = Reader(servers, "tutorial/first-cluster.md", ["Create the cluster"])
     tutorial.remaining = [step for step in tutorial.remaining if step.text.startswith("hasys ")]
-    tutorial.values |= {"--witness w=": "--node w=", "hasys init": "hasys init --profile wan"}
+    tutorial.values |= {"witness w": "node w", "hasys init": "hasys init --profile wan"}
     tutorial.run_rest()
     servers.create_database()
     n1 = servers["n1"]

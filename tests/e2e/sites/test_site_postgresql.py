@@ -68,12 +68,18 @@ def test_postgresql_survives_site_switchovers_and_recovery_reports_its_data_loss
 
     cluster.wait_ready(60)
     until(lambda: replica_states(cluster)["dr1"] == "Following", 60, "dr1 to follow the first site")
+    wait_for_replicas(cluster, "Primary", "InStep", "Following")
+    standby = next(node for node, state in replica_states(cluster).items() if state == "InStep")
+    lab.power_off(standby)
+    assert_all_rows_are_served(rows)
+    assert rows.ask("show synchronous_standby_names").strip() == "", "the remote replica stays asynchronous"
     last_commit = time.time()
     rows.ask("insert into t values (-1)")
     query = ("su", "postgres", "-c", "cd /; psql -qXtA -c 'select n from t where n = -1'")
     until(lambda: cluster.machine("dr1").run(*query).strip(), 30, "dr1 to replay the row")
     for name in reversed(PRIMARY_SITE_MEMBERS):
-        lab.power_off(name)
+        if name != standby:
+            lab.power_off(name)
     disaster = time.time()
     recover = ("site", "recover", "--config", str(cluster.folder / "dr1/node.yaml"), "--yes", "--others-are-off")
     output = cluster.on_node("dr1", *recover).stderr
