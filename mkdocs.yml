@@ -149,6 +149,7 @@ nav:
       - Behavior:
           - reference/directories.md
           - reference/postgresql-settings.md
+          - reference/patroni.md
           - reference/sites.md
           - reference/placement.md
           - reference/decisions.md
