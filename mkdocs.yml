@@ -83,6 +83,7 @@ nav:
           - guides/postgresql-restore.md
           - guides/postgresql-layouts.md
           - guides/postgresql-two-nodes.md
+          - guides/postgresql-upgrade.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md

@@ -124,6 +124,11 @@ EXAMPLES: dict[str, list[str]] = {
     "postgresql config share": ["hasys postgresql config share db"],
     "postgresql reload": ["hasys postgresql reload db"],
     "postgresql restart": ["hasys postgresql restart db", "hasys postgresql restart db --node n2 --force"],
+    "postgresql upgrade": [
+        "hasys postgresql upgrade db --to 17 --rehearse",
+        "hasys postgresql upgrade db --to 17",
+        "hasys postgresql upgrade db --finish",
+    ],
     "directory status": ["hasys directory status"],
     "directory compare": ["hasys directory compare data/data-data"],
     "volume create": [

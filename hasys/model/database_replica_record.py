@@ -62,6 +62,23 @@ class StandbySet:
 
 
 @dataclass(frozen=True, slots=True)
+class MajorVersionChange:
+    """The last upgrade or rollback of a database. :mod:`hasys.model.major_version_change` has the rules."""
+
+    cluster: str
+    """The instance that has held the database since the change, such as ``17/main``."""
+    generation: int
+    """The generation of the replica record after the change."""
+    previous_cluster: str = ""
+    """The instance to which a rollback returns. Empty if no rollback is possible."""
+    previous_system: str = ""
+    previous_timeline: int = 0
+    previous_floor: int = 0
+    previous_nodes: tuple[str, ...] = ()
+    """The nodes on which the previous instance has every commit from before the upgrade."""
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaRecord:
     """The replication state that the store records for one database."""
 
@@ -102,6 +119,7 @@ class ReplicaRecord:
     """With two nodes and no witness, the node that may change the record without the store."""
     requester: str = ""
     """A node that waits to become the owner. See :mod:`hasys.model.two_node_replica_record`."""
+    version_change: MajorVersionChange | None = None
 
     @property
     def standby_set(self) -> StandbySet:

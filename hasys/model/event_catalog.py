@@ -590,6 +590,23 @@ _REASONS = (
         no_advice="Repeat `hasys postgresql restore` if you still need the restore.",
     ),
     EventReason(
+        "MajorUpgradeCompleted", N, "{resource} on {node} was upgraded: {cause}",
+        meaning="`hasys postgresql upgrade` converted the database to a newer major version. The group is not "
+        "redundant until a standby has cloned it.",
+        no_advice="Nothing. When you no longer need a rollback, run `hasys postgresql upgrade --finish`.",
+    ),
+    EventReason(
+        "MajorUpgradeFailed", W, "the major upgrade of {resource} on {node} failed: {cause}",
+        meaning="The database keeps its major version and all of its data.",
+        advice="Correct the cause, and run `hasys postgresql upgrade` again.",
+    ),
+    EventReason(
+        "MajorUpgradeRolledBack", W, "the major upgrade of {resource} was rolled back on {node}: {cause}",
+        meaning="The database has its previous major version and the data from the moment of the upgrade.",
+        advice="The writes since the upgrade are in the quarantine of the node that ran the new version last. Recover "
+        "those that you need.",
+    ),
+    EventReason(
         "CommitsDropped", W, "{resource} on {node} dropped its last commits: {cause}",
         meaning="The replica had commits that were still waiting for the synchronous standby. It now follows the new "
         "primary without them.",

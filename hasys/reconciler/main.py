@@ -286,6 +286,7 @@ class Agent:
             PackageHolds(config.run_dir),
             self.queue.wake_all,
             PackageUpgrade(config, log.warning).end,
+            databases.is_switching_version,
         )
         self._context = NodeContext(
             node=config.name,

@@ -38,9 +38,11 @@ class SupervisionTracker:
         holds: PackageHolds,
         on_change: Callable[[], None],
         end_upgrade: Callable[[], None],
+        is_upgrading_database: Callable[[str], bool] = lambda group: False,
     ) -> None:
         """Create the tracker. ``end_upgrade`` cleans up after a dpkg that was killed, and may block."""
         self._end_upgrade = end_upgrade
+        self._is_upgrading_database = is_upgrading_database
         self._node = node
         self._cache = cache
         self._holds = holds
@@ -50,6 +52,8 @@ class SupervisionTracker:
         """Return the current supervision of a group. Packages stop services through systemd, so only units count."""
         if is_in_maintenance(self._cache, group, self._node):
             return Supervision.MAINTENANCE
+        if self._is_upgrading_database(group):
+            return Supervision.PACKAGE_UPGRADE
         has_unit = any(isinstance(resource, pb.SystemdUnit) for resource in self._cache.resources(group).values())
         return Supervision.PACKAGE_UPGRADE if has_unit and self._is_upgrading() else Supervision.NORMAL
 
@@ -69,7 +73,11 @@ class SupervisionTracker:
 
     def _snapshot(self) -> tuple[bool, bool, set[str]]:
         node = self._cache.nodes.get(self._node)
-        groups = {name for name, group in self._cache.groups.items() if group.status.maintenance}
+        groups = {
+            name
+            for name, group in self._cache.groups.items()
+            if group.status.maintenance or (group.status.copies and self._is_upgrading_database(name))
+        }
         return self._is_upgrading(), node is not None and bool(node.status.maintenance), groups
 
     def _is_upgrading(self) -> bool:

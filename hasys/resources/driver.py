@@ -28,7 +28,10 @@ class Supervision(Enum):
 
     NORMAL = auto()
     PACKAGE_UPGRADE = auto()
-    """dpkg is running. A service that was stopped on purpose stays stopped, but one that crashed is restarted."""
+    """dpkg or pg_upgrade is running.
+
+    A service that was stopped on purpose stays stopped, but one that crashed is restarted.
+    """
     MAINTENANCE = auto()
     """The group or the node is in maintenance mode. No service is restarted."""
 

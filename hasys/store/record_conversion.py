@@ -6,7 +6,7 @@ when a value changes, and no decision reads them.
 
 from __future__ import annotations
 
-from dataclasses import fields
+from dataclasses import asdict, fields
 from typing import Any, TypeVar
 
 from google.protobuf.message import Message
@@ -16,7 +16,7 @@ from hasys.api.schema.prose_fields import get_prose, prose_fields, set_prose
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.model import placement_records
 from hasys.model.coded_messages import encode_codes
-from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.database_replica_record import MajorVersionChange, ReplicaRecord
 from hasys.model.farm_bucket_sets import from_hex, to_hex
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.v1 import objects_pb2 as pb
@@ -69,12 +69,21 @@ def group_record(status: pb.GroupStatus) -> placement_records.GroupRecord:
 
 def replica_record_of(stored: pb.Copies) -> ReplicaRecord:
     """Return the record of which replicas of a database may take over."""
-    return _from_message(ReplicaRecord, stored, standbys=tuple(stored.standbys))
+    return _from_message(
+        ReplicaRecord, stored, standbys=tuple(stored.standbys), version_change=_version_change_of(stored)
+    )
+
+
+def _version_change_of(stored: pb.Copies) -> MajorVersionChange | None:
+    if not stored.HasField("version_change"):
+        return None
+    change = stored.version_change
+    return _from_message(MajorVersionChange, change, previous_nodes=tuple(change.previous_nodes))
 
 
 def replica_record_message(record: ReplicaRecord) -> pb.Copies:
     """Return the stored form of a database's replica record."""
-    return pb.Copies(**_field_values(record))
+    return pb.Copies(**asdict(record))
 
 
 def in_sync_set_of(stored: pb.CopySet) -> CopySet:

@@ -824,6 +824,71 @@ class ChangeCopiesRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     @_typing.final
+    class Upgrade(_message.Message):
+        """Switches to the instance `cluster` of a newer major version. The old instances on `holders` have all of its
+        WAL, which ends at `floor`.
+        """
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        CLUSTER_FIELD_NUMBER: _builtins.int
+        SYSTEM_FIELD_NUMBER: _builtins.int
+        HOLDERS_FIELD_NUMBER: _builtins.int
+        FLOOR_FIELD_NUMBER: _builtins.int
+        cluster: _builtins.str
+        system: _builtins.str
+        floor: _builtins.int
+        @_builtins.property
+        def holders(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+        def __init__(
+            self,
+            *,
+            cluster: _builtins.str = ...,
+            system: _builtins.str = ...,
+            holders: _abc.Iterable[_builtins.str] | None = ...,
+            floor: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "floor", b"floor", "holders", b"holders", "system", b"system"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Rollback(_message.Message):
+        """Switches a stopped group back to this node's instance of the previous major version."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        SYSTEM_FIELD_NUMBER: _builtins.int
+        system: _builtins.str
+        def __init__(
+            self,
+            *,
+            system: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["system", b"system"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class Finish(_message.Message):
+        """Records that the instances of the previous major version are deleted."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        def __init__(
+            self,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class Begin(_message.Message):
         """Allocates a timeline number before a promotion. `known` is the highest number in the replica's files."""
 
@@ -960,6 +1025,9 @@ class ChangeCopiesRequest(_message.Message):
     CLAIM_FIELD_NUMBER: _builtins.int
     REPLACE_FIELD_NUMBER: _builtins.int
     PUT_FIELD_NUMBER: _builtins.int
+    UPGRADE_FIELD_NUMBER: _builtins.int
+    ROLLBACK_FIELD_NUMBER: _builtins.int
+    FINISH_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     group: _builtins.str
     name: _builtins.str
@@ -984,6 +1052,12 @@ class ChangeCopiesRequest(_message.Message):
     def put(self) -> _objects_pb2.Copies:
         """With two nodes and no witness: replaces the record. `epoch` is not used."""
 
+    @_builtins.property
+    def upgrade(self) -> Global___ChangeCopiesRequest.Upgrade: ...
+    @_builtins.property
+    def rollback(self) -> Global___ChangeCopiesRequest.Rollback: ...
+    @_builtins.property
+    def finish(self) -> Global___ChangeCopiesRequest.Finish: ...
     def __init__(
         self,
         *,
@@ -999,12 +1073,15 @@ class ChangeCopiesRequest(_message.Message):
         claim: Global___ChangeCopiesRequest.Claim | None = ...,
         replace: Global___ChangeCopiesRequest.Replace | None = ...,
         put: _objects_pb2.Copies | None = ...,
+        upgrade: Global___ChangeCopiesRequest.Upgrade | None = ...,
+        rollback: Global___ChangeCopiesRequest.Rollback | None = ...,
+        finish: Global___ChangeCopiesRequest.Finish | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "lead", b"lead", "pair", b"pair", "put", b"put", "replace", b"replace", "seal", b"seal"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "finish", b"finish", "lead", b"lead", "pair", b"pair", "put", b"put", "replace", b"replace", "rollback", b"rollback", "seal", b"seal", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "epoch", b"epoch", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair", "put", b"put", "replace", b"replace", "seal", b"seal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "change", b"change", "claim", b"claim", "epoch", b"epoch", "finish", b"finish", "generation", b"generation", "group", b"group", "lead", b"lead", "name", b"name", "node", b"node", "pair", b"pair", "put", b"put", "replace", b"replace", "rollback", b"rollback", "seal", b"seal", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair", "seal", "claim", "replace", "put"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["begin", "lead", "pair", "seal", "claim", "replace", "put", "upgrade", "rollback", "finish"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 

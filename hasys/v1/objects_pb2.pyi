@@ -1350,6 +1350,7 @@ class Copies(_message.Message):
     SEALED_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
     REQUESTER_FIELD_NUMBER: _builtins.int
+    VERSION_CHANGE_FIELD_NUMBER: _builtins.int
     system: _builtins.str
     """The identifier of the database cluster. Empty if it never ran under hasys."""
     primary: _builtins.str
@@ -1380,6 +1381,10 @@ class Copies(_message.Message):
     def standbys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The members of a quorum, or the asynchronous standbys that are within the maximum lag. Empty if `partner` is set."""
 
+    @_builtins.property
+    def version_change(self) -> Global___MajorVersionChange:
+        """Absent if the database was never upgraded by hasys."""
+
     def __init__(
         self,
         *,
@@ -1397,14 +1402,63 @@ class Copies(_message.Message):
         sealed: _builtins.bool = ...,
         owner: _builtins.str = ...,
         requester: _builtins.str = ...,
+        version_change: Global___MajorVersionChange | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["version_change", b"version_change"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "epoch", b"epoch", "floor", b"floor", "generation", b"generation", "given_up", b"given_up", "line", b"line", "number", b"number", "owner", b"owner", "partner", b"partner", "primary", b"primary", "requester", b"requester", "sealed", b"sealed", "standbys", b"standbys", "system", b"system"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "epoch", b"epoch", "floor", b"floor", "generation", b"generation", "given_up", b"given_up", "line", b"line", "number", b"number", "owner", b"owner", "partner", b"partner", "primary", b"primary", "requester", b"requester", "sealed", b"sealed", "standbys", b"standbys", "system", b"system", "version_change", b"version_change"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Copies: _TypeAlias = Copies  # noqa: Y015
+
+@_typing.final
+class MajorVersionChange(_message.Message):
+    """Records the last change of a database's major version, and what a rollback needs."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLUSTER_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    PREVIOUS_CLUSTER_FIELD_NUMBER: _builtins.int
+    PREVIOUS_SYSTEM_FIELD_NUMBER: _builtins.int
+    PREVIOUS_TIMELINE_FIELD_NUMBER: _builtins.int
+    PREVIOUS_FLOOR_FIELD_NUMBER: _builtins.int
+    PREVIOUS_NODES_FIELD_NUMBER: _builtins.int
+    cluster: _builtins.str
+    """The value of spec.cluster after the change."""
+    generation: _builtins.int
+    """The generation of the replica record after the change."""
+    previous_cluster: _builtins.str
+    """The instance of the previous version. Empty if no rollback is possible."""
+    previous_system: _builtins.str
+    """The system identifier of that instance."""
+    previous_timeline: _builtins.int
+    """The timeline that it wrote last."""
+    previous_floor: _builtins.int
+    """A WAL position that it has reached on each of `previous_nodes`."""
+    @_builtins.property
+    def previous_nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes on which it has every commit from before the upgrade."""
+
+    def __init__(
+        self,
+        *,
+        cluster: _builtins.str = ...,
+        generation: _builtins.int = ...,
+        previous_cluster: _builtins.str = ...,
+        previous_system: _builtins.str = ...,
+        previous_timeline: _builtins.int = ...,
+        previous_floor: _builtins.int = ...,
+        previous_nodes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "generation", b"generation", "previous_cluster", b"previous_cluster", "previous_floor", b"previous_floor", "previous_nodes", b"previous_nodes", "previous_system", b"previous_system", "previous_timeline", b"previous_timeline"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MajorVersionChange: _TypeAlias = MajorVersionChange  # noqa: Y015
 
 @_typing.final
 class StartFailure(_message.Message):

@@ -23,6 +23,7 @@ from hasys.api.server.config_audit_events import audit_event_mutations, has_same
 from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
 from hasys.api.server.event_list import count_expired_after_cursor, select_events
 from hasys.api.server.in_sync_set_updates import plan_in_sync_set_change
+from hasys.api.server.major_version_updates import is_version_change, plan_version_change
 from hasys.api.server.replica_record_updates import plan_record_change, plan_record_replacement
 from hasys.api.server.report_transit_time import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
@@ -366,11 +367,15 @@ class ResourcesService:
             return group.status.copies[request.name]
 
         async def write(part: int) -> pb.Copies:
-            if request.HasField("put"):
+            if is_version_change(request):
+                mutations, record = plan_version_change(request, self._machine)
+            elif request.HasField("put"):
                 mutation, record = plan_record_replacement(request, self._machine, self._policy)
+                mutations = [mutation]
             else:
                 mutation, record = plan_record_change(request, self._machine)
-            await self._writer.write(call, [mutation], part=part)
+                mutations = [mutation]
+            await self._writer.write(call, mutations, part=part)
             return record
 
         return await _retry_write_on_errors(write, Conflict)

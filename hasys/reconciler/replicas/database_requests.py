@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
+from hasys.model import major_upgrade_steps
 from hasys.model.coded_messages import msg
 from hasys.model.database_request import DatabaseRequest
 from hasys.model.errors import Refused
 from hasys.reconciler.replicas import backup_requests, database_config_requests, restore_requests
+from hasys.reconciler.replicas.major_upgrade import handle_upgrade_step
 from hasys.reconciler.replicas.postgresql import ManagedReplica, PostgresReplicaManager
 
 Handler = Callable[[ManagedReplica, Sequence[str]], Awaitable[str]]
@@ -20,6 +22,7 @@ HANDLERS: Mapping[str, Handler] = {
     "reload": database_config_requests.reload,
     "restart": database_config_requests.restart,
     **restore_requests.HANDLERS,
+    major_upgrade_steps.ACTION: handle_upgrade_step,
 }  # fmt: skip
 """The handler of each action."""
 

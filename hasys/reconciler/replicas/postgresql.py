@@ -23,12 +23,14 @@ from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import Begin, Change, DatabaseHistory, Lead, Pair, Replace, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
+from hasys.model.major_version_change import VersionChangeRequest
 from hasys.model.placement_records import NodeState
 from hasys.model.replica_rebuild import no_other_primary_message, with_rebuild_advice
 from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.directory.message_conversion import find_async_nodes
+from hasys.reconciler.replicas.major_upgrade import MajorUpgradeSteps
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext, TwoNodeRecordKeeper
 from hasys.reconciler.store_client import StoreClient, set_reported_prose
@@ -168,6 +170,18 @@ class ManagedReplica(ReplicaRecordClient):
                 context.node, resource, context.cache, context.store, context.two_nodes, self._is_promoted
             )
             context.tasks.start_soon(self.keeper.run)
+        self._opening = anyio.Lock()
+        self._opened_cluster = ""
+        """The instance that :meth:`get_replica` last tried to open."""
+        self._is_ready = False
+        """Whether the open replica has completed this node's part of the last upgrade or rollback."""
+        self.major_upgrade = MajorUpgradeSteps(self, context)
+
+    @property
+    def cluster_name(self) -> str:
+        """The instance that holds the database. After a major upgrade, the record can be newer than the spec."""
+        change = self.record.version_change
+        return self.spec.cluster if change is None else change.cluster
 
     @property
     def cgroup(self) -> Path:
@@ -192,7 +206,12 @@ class ManagedReplica(ReplicaRecordClient):
     def record(self) -> ReplicaRecord:
         return super().record if self.keeper is None else self.keeper.record
 
-    async def request_change(self, change: Change, epoch: int) -> ReplicaRecord:
+    async def request_change(self, change: Change | VersionChangeRequest, epoch: int) -> ReplicaRecord:
+        """Request a change to the record, unless it comes from an instance that no longer holds the database."""
+        if not isinstance(change, VersionChangeRequest) and self._opened_cluster not in ("", self.cluster_name):
+            raise Refused(
+                msg("major_upgrade.instance_changed", "the database now uses {cluster}", cluster=self.cluster_name)
+            )
         if self.keeper is None:
             return await super().request_change(change, epoch)
         if isinstance(change, Begin | Lead | Pair | Replace):
@@ -245,6 +264,8 @@ class ManagedReplica(ReplicaRecordClient):
             self._context.tasks.start_soon(self._follow_primary, self._scope, self._idle)
         elif self.record.is_undecided and self._history is None and self._rebuild is None:
             self._attempt.cancel()  # The task began with the record from before a restore.
+        elif self._opened_cluster not in ("", self.cluster_name):
+            self._attempt.cancel()  # The task follows with the instance from before an upgrade or a rollback.
 
     async def _follow_primary(self, scope: anyio.CancelScope, done: anyio.Event) -> None:
         try:
@@ -332,20 +353,31 @@ class ManagedReplica(ReplicaRecordClient):
         if self._predecessor is not None:
             await self._predecessor._released.wait()
             self._predecessor = None
-        if self._replica is None:
-            context, (_, group, name) = self._context, self.ref
-            # The prefix protects its records from cleanup.
-            instance = ResourceInstance(context.node, f"{REPLICA_GROUP_PREFIX}{group}", name, 0)
-            helpers = Cgroup(context.base_cgroup.path / AGENT_DIR / f"{group}.{name}")
-            paths = ServicePaths(instance, Cgroup(self.cgroup), helpers, context.records, context.outputs)
-            self._replica = await context.open_replica(
-                self.spec.cluster, paths, self._on_change, self._on_event, lambda: self.spec
-            )
-            self._replica.get_peers = self.peers
-            self._replica.get_pooler_networks = self._find_pooler_networks
-            self._replica.details.on_change = lambda: self._report_status(self.status)
-            self._replica.backups.attach(context.node, self._get_reports, self._get_own_address)
-        return self._replica
+        async with self._opening:
+            cluster, change = self.cluster_name, self.record.version_change
+            if self._replica is not None and self._opened_cluster != cluster:
+                self._replica.context.server.disconnect()
+                self._replica = None
+            if self._replica is None:
+                self._opened_cluster, self._is_ready = cluster, False
+                self._replica = await self._open_replica(cluster)
+            if not self._is_ready:
+                await self._replica.follow_version_change(change)
+                self._is_ready = True
+            return self._replica
+
+    async def _open_replica(self, cluster: str) -> PostgresReplica:
+        context, (_, group, name) = self._context, self.ref
+        # The prefix protects its records from cleanup.
+        instance = ResourceInstance(context.node, f"{REPLICA_GROUP_PREFIX}{group}", name, 0)
+        helpers = Cgroup(context.base_cgroup.path / AGENT_DIR / f"{group}.{name}")
+        paths = ServicePaths(instance, Cgroup(self.cgroup), helpers, context.records, context.outputs)
+        replica = await context.open_replica(cluster, paths, self._on_change, self._on_event, lambda: self.spec)
+        replica.get_peers = self.peers
+        replica.get_pooler_networks = self._find_pooler_networks
+        replica.details.on_change = lambda: self._report_status(self.status)
+        replica.backups.attach(context.node, self._get_reports, self._get_own_address)
+        return replica
 
     def _get_reports(self) -> Mapping[str, pb.CopyStatus]:
         resource = self._context.cache.resources(self.ref.group).get(self.ref.name)
@@ -481,6 +513,10 @@ class PostgresReplicaManager:
     def replicas_of(self, group: str) -> list[ManagedReplica]:
         """Return this node's replicas of the databases of a group."""
         return [replica for ref, replica in sorted(self._replicas.items()) if ref.group == group]
+
+    def is_switching_version(self, group: str) -> bool:
+        """Return whether a primary of the group is down here for a major upgrade."""
+        return any(replica.major_upgrade.is_switching for replica in self.replicas_of(group))
 
     def get_or_create_replica(self, resource: pb.PostgreSQL) -> ManagedReplica:
         """Return the replica of a resource, creating it if necessary."""

@@ -8,6 +8,7 @@ from dataclasses import asdict
 from hasys.api.schema.kinds import Ref
 from hasys.model.database_replica_record import Change, ReplicaRecord
 from hasys.model.errors import Refused
+from hasys.model.major_version_change import VersionChangeRequest
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import StoreClient
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore
@@ -46,7 +47,7 @@ class ReplicaRecordClient:
         group = self._cache.groups.get(self.ref.group)
         return [node.name for node in group.spec.nodes if node.name != self._node] if group is not None else []
 
-    async def request_change(self, change: Change, epoch: int) -> ReplicaRecord:
+    async def request_change(self, change: Change | VersionChangeRequest, epoch: int) -> ReplicaRecord:
         """Request a change to the record under ``epoch``. See
         :class:`hasys.resources.postgresql.interfaces.ReplicaRecordStore`.
         """

@@ -52,15 +52,20 @@ def create(cluster: PostgresCluster, target: Path, timeline: int | None, *, link
     A standby is recovered along ``timeline``, if that is known. With ``link``, files are hard-linked where possible,
     and the caller must then remove the cluster's files without changing them.
     """
-    data = target / "data"
     for name, source in _source_directories(cluster).items():
         (link_tree if link else copy_tree)(source, target / name)
+    make_standalone(cluster, target, timeline, cluster.data)
+
+
+def make_standalone(cluster: PostgresCluster, target: Path, timeline: int | None, source: Path) -> None:
+    """Give the files in ``target``, which were copied or moved from ``source``, their own settings and instructions."""
+    data = target / "data"
     for path in _wal_and_tablespace_links(data):  # They still lead to the directories of the replica.
         path.unlink()
         path.symlink_to(os.path.relpath(target / _directory_name_for_link(path), path.parent))
     data_directories.ensure_private_dir(data, cluster.user)
     _write_standalone_config(cluster, data, timeline)
-    text = _INSTRUCTIONS.format(source=cluster.data, user=cluster.user, programs=cluster.bin_dir, port=PORT)
+    text = _INSTRUCTIONS.format(source=source, user=cluster.user, programs=cluster.bin_dir, port=PORT)
     write_file(target / "README", text, cluster.user, 0o644)
 
 

@@ -11,7 +11,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.model.coded_messages import concat, msg
-from hasys.model.database_replica_record import DatabaseHistory
+from hasys.model.database_replica_record import DatabaseHistory, MajorVersionChange
 from hasys.model.errors import HasysError
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
@@ -46,6 +46,7 @@ from hasys.resources.postgresql.slots.files import remove_managed_slots
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.resources.postgresql.standby import StandbyRole
 from hasys.resources.postgresql.standby_backup_session import BaseBackup
+from hasys.resources.postgresql.upgrade import old_instance
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 
@@ -165,6 +166,13 @@ class PostgresReplica:
         except PermanentError as e:
             self._context.set_state(ReplicaState.BROKEN, str(e))
             raise
+
+    async def follow_version_change(self, change: MajorVersionChange | None) -> None:
+        """Complete or undo this node's part of a major upgrade. Call this before any role. Raises ``HasysError``."""
+        try:
+            await old_instance.follow_version_change(self._context, change)
+        except (OSError, SubprocessError) as e:
+            raise TemporaryError(concat(self._context.cluster.data, ": ", e)) from None
 
     async def read_history(self) -> DatabaseHistory:
         """Return what the files say about this replica's past. Raises ``HasysError``."""

@@ -13,23 +13,11 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.assignments import assign
 from tests.support.api.races import ConcurrentWriter, lose_first_response
+from tests.support.api.replica_records import change_request, database, start_primary
 from tests.support.messages import english, pattern
 from tests.support.store.builders import group
 
 pytestmark = [pytest.mark.anyio, proves("J4")]
-
-
-def database(**spec):
-    obj = pb.Object()
-    obj.postgresql.metadata.name, obj.postgresql.metadata.group = "db", "web"
-    obj.postgresql.spec.CopyFrom(pb.PostgreSQLSpec(cluster="15/main", **spec))
-    return obj
-
-
-def change_request(node="n1", epoch=1, generation=0, **change):
-    return api_pb2.ChangeCopiesRequest(
-        node=node, group="web", name="db", epoch=epoch, generation=generation, **(change or {"begin": {"known": 1}})
-    )
 
 
 @pytest.fixture
@@ -42,13 +30,6 @@ async def node(cluster, concurrent):
     await (await cluster.client()).apply([group("web"), database()])
     assign(concurrent, cluster, "n1", 1)
     return await cluster.client("node", "n1")
-
-
-async def start_primary(node):
-    """Make n1 the primary on timeline 2, with n2 as its synchronous standby, and return the record."""
-    await node.change_copies(change_request())
-    await node.change_copies(change_request(generation=1, lead={"number": 2, "system": "7", "floor": 10}))
-    return await node.change_copies(change_request(generation=2, pair={"partner": "n2", "floor": 20}))
 
 
 async def test_active_node_becomes_primary_and_sets_synchronous_standby(node, cluster):

@@ -352,6 +352,9 @@ class FakeReplica:
         self.is_disk_hung = False
         self.checkpoint_time = 0.0
 
+    async def follow_version_change(self, change: object) -> None:
+        await anyio.lowlevel.checkpoint()
+
     async def run_standby(self, store: ReplicaRecordStore, get_primary: Callable[[], Peer | None]) -> None:
         peer = get_primary()
         self.log.append(f"{self.name} follows {peer.name if peer else 'nobody'}")

@@ -16,6 +16,7 @@ SUBCOMMANDS = (
     "reload",
     "restart",
     "pooler",
+    "upgrade",
 )  # fmt: skip
 """The modules of this package that define a command of the same name."""
 

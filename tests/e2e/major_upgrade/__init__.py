@@ -1,0 +1,1 @@
+"""Tests of major upgrades of PostgreSQL in whole clusters."""
