@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import pytest
 
@@ -24,9 +25,9 @@ def pending_restarts(cluster: Cluster) -> dict[str, list[str]]:
     return {replica["node"]: replica["details"].get("config", {}).get("pendingRestart", []) for replica in replicas}
 
 
-def start_database(lab: Lab) -> tuple[Cluster, database.Writer]:
+def start_database(lab: Lab, **options: Any) -> tuple[Cluster, database.Writer]:
     """Return a cluster whose group ``db`` is redundant, and a client that keeps writing."""
-    cluster = Cluster(lab, profile="wan")
+    cluster = Cluster(lab, profile="wan", **options)
     cluster.start()
     lab.record.data.chmod(0o711)  # The database user must reach its data directory.
     for name in cluster.nodes:
@@ -74,4 +75,20 @@ def test_a_standby_that_was_promoted_by_hand_becomes_a_standby_with_the_same_set
     cluster.wait_redundant("db", timeout=90)
     cluster.hasys("switchover", "db", "--to", "n2", timeout=90)
     assert rows.ask("show work_mem").strip() == "64MB"
+    assert rows.lost() == 0
+
+
+@pytest.mark.deep
+def test_a_smaller_server_at_a_remote_site_keeps_its_own_value_and_gets_a_lowered_limit(lab: Lab) -> None:
+    cluster, rows = start_database(lab, observers=("dr1",), options=("--site", "dr1=busan"))
+    until(lambda: "dr1:Following" in cluster.hasys("get", "postgresqls"), 90, "dr1 to follow")
+    cluster.hasys("postgresql", "config", "set", "db", "--node", "dr1", "shared_buffers=32MB", timeout=90)
+    cluster.hasys("postgresql", "config", "set", "db", "shared_buffers=64MB", "max_connections=60", timeout=90)
+    lines = cluster.hasys("postgresql", "restart", "db", "--yes", timeout=240).splitlines()
+    assert [line.split()[-1] for line in lines[:5]] == ["dr1", "n2", "n1", "dr1", "n2"]
+    show = "select current_setting('shared_buffers'), current_setting('max_connections')"
+    psql = ("runuser", "-u", "postgres", "--", "env", "-C", "/", "psql", "-Atc", show)
+    values = {node: cluster.machine(node).run(*psql).strip() for node in cluster.nodes}
+    assert values == {"n1": "64MB|60", "n2": "64MB|60", "dr1": "32MB|60"}
+    assert "no restart is pending" in cluster.hasys("postgresql", "restart", "db", "--yes", timeout=90)
     assert rows.lost() == 0
