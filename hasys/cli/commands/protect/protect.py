@@ -187,8 +187,8 @@ def _protect_with_module(request: _Request, definition: Module, values: dict[str
     needed, findings = replace(needed, identical_files=unit_files), Findings(profile.findings.obstacles)
     if values.get("data") == "copies":  # PostgreSQL replicates by itself, and hasys sets its listen_addresses.
         note = msg(
-            "protect.postgresql_configuration",
-            "postgresql.conf and pg_hba.conf are not replicated; keep them the same on all nodes",
+            "protect.postgresql_shared_configuration",
+            "the other nodes get this postgresql.conf and pg_hba.conf; their own go to the quarantine if they differ",
         )
         needed, findings = replace(needed, users=(), groups=()), Findings(warnings=(note,))
     _check_findings(request, replace(profile, prerequisites=needed, findings=findings))
