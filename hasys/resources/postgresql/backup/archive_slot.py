@@ -13,7 +13,6 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.slots.slot import ARCHIVE_SLOT
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
-SLOT_NAME = ARCHIVE_SLOT
 END_OF_WAL = (1 << 63) - 1
 """A position that PostgreSQL replaces with the current one when it advances a slot."""
 _NO_FREE_SLOT_SQLSTATES = ("53400", "55000")
@@ -45,14 +44,16 @@ async def retain_wal_from(context: ReplicaContext, session: Session, position: i
 
 
 async def _update_slot(session: Session, position: int) -> None:
-    rows = await session.query(_SLOT_QUERY, SLOT_NAME)
+    rows = await session.query(_SLOT_QUERY, ARCHIVE_SLOT)
     if rows and (rows[0][0] is None or rows[0][1] == "lost"):  # It has exceeded max_slot_wal_keep_size.
-        await session.query("select pg_drop_replication_slot($1)", SLOT_NAME)
+        await session.query("select pg_drop_replication_slot($1)", ARCHIVE_SLOT)
         rows = []
     if not rows:
-        await session.query("select pg_create_physical_replication_slot($1, true)", SLOT_NAME)
+        await session.query("select pg_create_physical_replication_slot($1, true)", ARCHIVE_SLOT)
     elif position > rows[0][0]:
-        await session.query("select pg_replication_slot_advance($1, $2::text::pg_lsn)", SLOT_NAME, format_lsn(position))
+        await session.query(
+            "select pg_replication_slot_advance($1, $2::text::pg_lsn)", ARCHIVE_SLOT, format_lsn(position)
+        )
 
 
 async def release_wal(context: ReplicaContext, session: Session) -> bool:
@@ -62,14 +63,14 @@ async def release_wal(context: ReplicaContext, session: Session) -> bool:
     until then, so this function empties the archiver's queue. The slot remains as the sign that hasys turned
     ``archive_mode`` on. Raise ``QueryFailed`` on failure.
     """
-    if not await session.query(_SLOT_QUERY, SLOT_NAME):
+    if not await session.query(_SLOT_QUERY, ARCHIVE_SLOT):
         return True
     row = (await session.query(_ARCHIVING_QUERY, context.settings.managed_paths))[0]
     if row["ends_at_restart"] and row["has_no_command"]:
         names = [ready[0] for ready in await session.query(_READY_QUERY)]
         await context.cluster.threads.run(mark_archived, context.cluster, names)
     elif not row["has_managed_command"]:
-        await session.query("select pg_drop_replication_slot($1)", SLOT_NAME)
+        await session.query("select pg_drop_replication_slot($1)", ARCHIVE_SLOT)
         return True
     await _update_slot(session, END_OF_WAL)
     return False

@@ -141,9 +141,13 @@ def remove_managed_slots(cluster: PostgresCluster, *, is_primary: bool) -> None:
 
 
 def remove_all_slots(cluster: PostgresCluster) -> None:
-    """Remove the slots of a stopped former primary, as a rewind does. Their consumers use the new primary."""
+    """Remove the slots of a stopped former primary, as a rewind does. Their consumers use the new primary.
+
+    The archive slot stays, because this replica may be promoted again before its WAL is archived.
+    """
     for directory in _slot_directories(cluster):
-        _remove_slot(cluster, directory.name)
+        if directory.name != ARCHIVE_SLOT:
+            _remove_slot(cluster, directory.name)
 
 
 def _copy_names(cluster: PostgresCluster, states: Mapping[str, SlotState]) -> set[str]:

@@ -69,6 +69,26 @@ async def test_the_archive_is_complete_although_the_former_primary_never_returns
 
 
 @pytest.mark.deep
+async def test_a_former_primary_retains_unarchived_wal_for_its_next_promotion() -> None:
+    async with create_database(settings=KEEP_NO_WAL) as env:
+        first, second = env.nodes
+        repository = await start_backups(env)
+        with repository.unmounted():
+            await write_segments(first, range(1, 6))
+            await first.stop()
+            await env.promote(second)
+            await first.start_standby()
+            await env.wait_for_sync_standby(second)
+            await write_segments(second, range(6, 8))
+            await remove_old_wal(second, first)
+            await second.power_off()
+        await env.promote(first)
+        await repository.wait_until_archived()
+        assert await repository.restore_rows(f"--set={report(first).backups[0].label}") == list(range(8))
+        assert first.quarantine.entries() == []
+
+
+@pytest.mark.deep
 async def test_a_restore_finds_the_latest_timeline_after_failed_promotions() -> None:
     async with create_database(3) as env:
         repository = await start_backups(env)
@@ -208,10 +228,11 @@ async def test_no_wal_accumulates_after_backups_are_turned_off() -> None:
         for node in env.nodes:  # As if hasys had turned archive_mode on.
             config = anyio.Path(node.cluster.config)
             await config.write_text((await config.read_text()).replace("\narchive_", "\n#archive_"))
-        await start_backups(env)
+        repository = await start_backups(env)
         env.spec.ClearField("backup")
         while await primary.query_value("select current_setting('archive_command')"):  # noqa: ASYNC110
             await anyio.sleep(0.2)
+        await repository.wait_for_event(primary, "BackupsTurnedOff")
         await write_segments(primary, range(1, 4))
         await env.wait_until(lambda: not any(primary.data.glob("pg_wal/archive_status/*.ready")))
         await primary.stop()
