@@ -552,7 +552,7 @@ _REASONS = (
         advice="Mount the repository on that node, or correct its pgBackRest configuration.",
     ),
     EventReason(
-        "BackupsTurnedOff", W, "{resource} on {node} no longer archives to the pgBackRest stanza {cause}",
+        "BackupsTurnedOff", W, "{resource} on {node} no longer archives WAL with pgBackRest or takes backups: {cause}",
         meaning="`spec.backup` was removed, by `hasys postgresql backup disable` or by a manifest that lacks it.",
         advice="If that was not intended, run `hasys postgresql backup setup GROUP` again, and add `backup` to your "
         "manifest.",

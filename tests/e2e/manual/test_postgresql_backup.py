@@ -48,14 +48,14 @@ def test_postgresql_backup(share: str, servers: Servers, page: Reader) -> None:
     expect_phrases(page, page.run_through("backup setup"), "hasys postgresql restart db")
     page.run_through("hasys postgresql restart", answers="y")
     servers.wait_success("n1", "hasys events | grep 'completed a backup'")
-    expect_phrases(page, run_inline(servers, "n1", "hasys get postgresql -o yaml"), "backup:", "keepFull: 2")
+    n1.run("hasys get postgresql -o yaml | grep 'keepFull: 2'")
     servers.wait_redundant("db")
     page.run_through("hasys postgresql status")
     expect_phrases(page, page.outputs[-1], "Working", "Last backup: 20")
     servers.wait_success("n1", "hasys events | grep 'D, read from'")
     page.run_through("--start-at")
     run_inline(servers, "n1", "hasys module upgrade db")
-    expect_phrases(page, run_inline(servers, "n1", "hasys get postgresql -o yaml"), "keepFull: 4")
+    n1.run("hasys get postgresql -o yaml | grep 'keepFull: 4'")
 
     if servers.wait_redundant("db")["active"] != "n1":
         run_inline(servers, "n1", "hasys switchover db --to n1")

@@ -8,6 +8,7 @@ from functools import partial
 
 import anyio
 
+from hasys.model.coded_messages import msg
 from hasys.resources.postgresql import config_maintenance
 from hasys.resources.postgresql.backup import archive_slot
 from hasys.resources.postgresql.backup.state import backup_spec
@@ -35,10 +36,18 @@ async def run_backup_tasks(
     create_tasks: Callable[[pb.PostgreSQLBackup], Sequence[Task]],
 ) -> None:
     """Run the tasks for the current ``spec.backup`` until cancelled, once the replica has one of ``states``."""
+
+    def reset_report() -> pb.PostgreSQLBackup | None:
+        # A change of the spec restarts the role of a primary, so only the report tells that backups were on.
+        spec = backup_spec(context.get_spec())
+        if spec is None and context.backups.report.location and ReplicaState.PRIMARY in states:
+            context.record_event("BackupsTurnedOff", msg("postgresql_backup.spec_removed", "spec.backup was removed"))
+        context.backups.reset(spec)
+        return spec
+
     try:
         while True:
-            spec = backup_spec(context.get_spec())
-            context.backups.reset(spec)
+            spec = reset_report()
             while context.status.state not in states:  # noqa: ASYNC110  # The status has no event.
                 await anyio.sleep(POLL_SECONDS)
             if spec is None:
@@ -46,10 +55,8 @@ async def run_backup_tasks(
             else:
                 tasks = [partial(_load_settings, context), *create_tasks(spec)]
             await run_with_side_tasks(partial(_wait_for_change, context, spec), tasks)
-            if spec is not None and not context.get_spec().HasField("backup") and ReplicaState.PRIMARY in states:
-                context.record_event("BackupsTurnedOff", spec.stanza)
     finally:
-        context.backups.reset(backup_spec(context.get_spec()))
+        reset_report()
 
 
 async def _wait_for_change(context: ReplicaContext, spec: pb.PostgreSQLBackup | None) -> None:

@@ -66,7 +66,7 @@ class BackupState:
             request = self.requests.pop()
             request.error = msg(
                 "postgresql_backup.interrupted",
-                "the backup was interrupted, because the primary stopped or moved, or backups were turned off",
+                "the backup was interrupted, because the primary stopped or moved, or its spec changed",
             )
             request.ended.set()
 
