@@ -29,6 +29,7 @@ ALLOWED_READERS = {
     "directories/storage/ctime_watermark.py": "comparison with file ctimes, which the kernel takes from the same clock",
     "directories/worker/primary_role.py": "display of when a replica got in sync",
     "guard/quorum_override.py": "the start time of an override, for the history",
+    "resources/postgresql/backup/primary.py": "the schedule of backups, which has a time of day",
     "guard/main.py": "log timestamps",
     "guard/crash_log.py": "the timestamp of a crash report, for the history",
     "lab/registry.py": "the age of a directory that a killed lab left behind",

@@ -120,10 +120,8 @@ def pending_files(cluster: PostgresCluster, upstream: UpstreamState) -> list[str
 
 
 def _is_on_upstream(name: str, upstream: UpstreamState) -> bool:
-    """Return whether the upstream still has this file of its history."""
-    if name.endswith(".backup"):
-        return False
-    return name.endswith(".history") or segment_start(name, upstream.segment_size) >= upstream.oldest_lsn
+    """Return whether the upstream still has this file of its history, or no restore needs the file."""
+    return name.endswith((".history", ".backup")) or segment_start(name, upstream.segment_size) >= upstream.oldest_lsn
 
 
 def expand_placeholders(command: str, name: str) -> str:

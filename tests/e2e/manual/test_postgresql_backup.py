@@ -1,9 +1,6 @@
 """Follow the guide to backups of PostgreSQL, and restore from the repository with plain pgBackRest."""
 
 import json
-import subprocess
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -17,16 +14,6 @@ AS_POSTGRES = "cd / && runuser -u postgres --"
 LOCAL_PSQL = f"{AS_POSTGRES} psql -At -v ON_ERROR_STOP=1"
 PGBACKREST = f"{AS_POSTGRES} pgbackrest --stanza=db --repo1-path=/mnt/backup/pgbackrest"
 MOUNT = "mount /dev/sdb /mnt/backup"
-
-
-@pytest.fixture
-def share(tmp_path: Path) -> Iterator[str]:
-    """Yield a device that stands in for the NFS share. The machines have one kernel, so all can mount it at once."""
-    image = tmp_path / "share.img"
-    subprocess.run(["mkfs.ext4", "-q", str(image), "500M"], check=True, capture_output=True)
-    device = subprocess.check_output(["losetup", "--find", "--show", str(image)], text=True).strip()
-    yield device
-    subprocess.run(["losetup", "--detach", device], check=True)
 
 
 @pytest.mark.page("guides/postgresql-backup.md")

@@ -70,7 +70,7 @@ async def read_stanza(tool: PgBackRest) -> Stanza:
 
 def parse_info(output: str) -> Stanza:
     """Parse the JSON output of ``pgbackrest info`` for one stanza. Raise ``PgBackRestFailed`` if it shows an error."""
-    info = next(iter(json.loads(output)), {})
+    info: Mapping[str, Any] = next(iter(json.loads(output)), {})
     for status in (repository["status"] for repository in info.get("repo", ())):
         if status["code"] == _STATUS_ERROR:
             raise PgBackRestFailed(describe_failure(status["message"]))

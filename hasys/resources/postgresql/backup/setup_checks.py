@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.backup.archive_settings import can_replace_archive_command
-from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
+from hasys.resources.postgresql.backup.pgbackrest import PROGRAM, QUERY_TIMEOUT_SECONDS, PgBackRest, run_as_server_user
 from hasys.resources.postgresql.backup.stanza import ForeignStanza, ensure_stanza
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.sql_session import Session
 from hasys.v1 import objects_pb2 as pb
@@ -18,12 +20,32 @@ select current_setting('archive_mode') <> 'off' as is_enabled, current_setting('
   coalesce(current_setting('archive_library', true), '') as library,
   (select system_identifier::text from pg_control_system()) as system_id
 """
+_FIRST_SUPPORT = {16: (2, 46), 17: (2, 53), 18: (2, 55)}
+"""The first version of pgBackRest that supports each newer major version of PostgreSQL."""
+
+
+async def check_supported(cluster: PostgresCluster, version: int) -> None:
+    """Raise ``HasysError`` unless this node's pgBackRest supports PostgreSQL ``version``."""
+    output = await run_as_server_user(cluster, [PROGRAM, "version"], QUERY_TIMEOUT_SECONDS)
+    installed, required = tuple(map(int, re.findall(r"\d+", output)[:2])), _FIRST_SUPPORT.get(version, ())
+    if installed < required:
+        raise Refused(
+            msg(
+                "postgresql_backup.too_old",
+                "PostgreSQL {version} needs pgBackRest {required} or later, but {installed} is installed; upgrade "
+                "pgBackRest on all nodes",
+                version=version,
+                required=".".join(map(str, required)),
+                installed=".".join(map(str, installed)),
+            )
+        )
 
 
 async def prepare_primary(
     context: ReplicaContext, spec: pb.PostgreSQLBackup, *, replace_archiving: bool
 ) -> dict[str, bool | int]:
     """Create the stanza, and return what the administrator must know. Raise ``HasysError`` if archiving cannot work."""
+    await check_supported(context.cluster, context.cluster.version)
     with closing(Session(context.cluster)) as session:
         row = (await session.query(_ARCHIVING_QUERY))[0]
     archives_elsewhere = row["library"] or not can_replace_archive_command(row["command"], spec)

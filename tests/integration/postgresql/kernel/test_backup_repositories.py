@@ -12,12 +12,13 @@ import pytest
 
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.backup.certificates import create_files
+from hasys.resources.postgresql.backup.pgbackrest import PgBackRest, PgBackRestFailed
 from hasys.resources.postgresql.backup.primary import request_backup
 from hasys.resources.postgresql.backup.setup_checks import prepare_primary
 from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.backup_helpers import Repository, create_database, report, write_segments
-from tests.integration.postgresql.kernel.environment import SKIP_REASON, Environment
+from tests.integration.postgresql.kernel.environment import PASSWORD, SKIP_REASON, Environment
 from tests.support.databases.s3_mock import ACCESS_KEY, BUCKET, run_s3_mock
 from tests.support.messages import has_message, pattern
 
@@ -33,9 +34,9 @@ SECRET = "not-for-the-store"
 REPOSITORY_HOST_PORT = 58432
 
 
-def write_tls_files(env: Environment, address: str) -> dict[str, Path]:
+def write_tls_files(env: Environment, address: str, password: str = "another password") -> dict[str, Path]:
     paths = {}
-    for kind, text in create_files("another password", address).items():
+    for kind, text in create_files(password, address).items():
         paths[kind] = env.directory / f"{kind}.pem"
         paths[kind].write_text(text)
         paths[kind].chmod(0o600)
@@ -128,3 +129,22 @@ async def test_a_set_up_replaces_another_archive_command_only_on_request() -> No
         assert not any(repository.path.iterdir())
         found = await prepare_primary(context, spec, replace_archiving=True)
         assert found == {"needs_restart": False, "is_foreign": False, "backups": 0}
+
+
+async def test_the_file_server_of_a_standby_accepts_only_replicas_of_its_database() -> None:
+    async with create_database() as env:
+        repository, standby = Repository(env), env.sync_standby
+        repository.enable()
+        await repository.wait_for_event(env.primary, "BackupCompleted")
+        source, trusted = report(standby).source, env.directory / "trusted.pem"
+        trusted.write_text(create_files(PASSWORD, standby.host)["ca"])
+
+        async def list_files(password: str) -> str:
+            files = write_tls_files(env, standby.host, password)
+            options = [f"--repo1-host={source.address}", "--repo1-host-type=tls", f"--repo1-host-port={source.port}"]
+            options += [f"--repo1-host-{kind}-file={path}" for kind, path in {**files, "ca": trusted}.items()]
+            return await PgBackRest(env.primary.cluster, env.spec.backup).run("repo-ls", *options)
+
+        assert "archive" in await list_files(PASSWORD)
+        with pytest.raises(PgBackRestFailed):
+            await list_files("the password of another database")

@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 
 from hasys.model.errors import Refused
+from hasys.resources.postgresql.backup import setup_checks
 from hasys.resources.postgresql.backup.archive_settings import can_replace_archive_command
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest, PgBackRestFailed
 from hasys.resources.postgresql.backup.repository import Archive, list_archived_files, parse_info
@@ -102,6 +104,15 @@ async def test_a_file_that_is_still_being_written_does_not_count_as_archived() -
 )
 def test_only_an_equivalent_archive_command_is_replaced_without_asking(command: str, expected: bool) -> None:
     assert can_replace_archive_command(command, SPEC) is expected
+
+
+@pytest.mark.anyio
+async def test_a_pgbackrest_that_is_older_than_postgresql_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(setup_checks, "run_as_server_user", AsyncMock(return_value="pgBackRest 2.46\n"))
+    for version in (13, 16):
+        await setup_checks.check_supported(cast(Any, None), version)
+    with pytest.raises(Refused, match=r"needs pgBackRest 2\.53"):
+        await setup_checks.check_supported(cast(Any, None), 17)
 
 
 def test_the_archive_command_quotes_the_repository_for_postgresql_and_the_shell() -> None:
