@@ -9,6 +9,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.major_upgrade_steps import StepRequest
 from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql.backup.setup_checks import check_supported
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.program_directories import find_bin_dir
@@ -38,6 +39,8 @@ async def check_node(context: ReplicaContext, request: StepRequest, local_node: 
         )
     new = await old.threads.run(locations.derive, old, request.version, request.data_directory)
     await old.threads.run(_check_programs, new.version)
+    if context.get_spec().HasField("backup"):  # Otherwise the new version could not archive its WAL.
+        await check_supported(old, new.version)
     facts = await catalog_facts.query_facts(context)
     await old.threads.run(_check_directories, old, new, request)
     if request.copy or not is_primary:
