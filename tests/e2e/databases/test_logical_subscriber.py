@@ -77,7 +77,7 @@ def would_survive(cluster: Cluster) -> bool:
 
 def wait_for_writes(writer: Writer) -> None:
     before = len(writer.confirmed())
-    until(lambda: len(writer.confirmed()) > before + 20, RECOVERY_SECONDS, "the client to write again", every=0.1)
+    until(lambda: len(writer.confirmed()) > before + 20, RECOVERY_SECONDS, "the client to write again", every=0.5)
 
 
 def inject_fault(cluster: Cluster, fault: str, active: str) -> None:
@@ -120,13 +120,13 @@ def test_subscriber_misses_no_change_across_random_switchovers_and_failovers() -
             counts[fault] += 1
         cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)
         on_subscriber("alter subscription changes enable")
-        acknowledged = writer.confirmed()
+        acknowledged, committed = writer.confirmed(), set(map(int, writer.ask("select n from t").split()))
         writer.ask("insert into t values (-1)")
         until(lambda: on_subscriber("select n from t where n = -1").strip(), 120, "the subscriber to catch up")
         received = set(map(int, on_subscriber("select n from t").split()))
         published = set(map(int, writer.ask("select n from t").split()))
         events = cluster.hasys("events", "db", "--limit", "5000")
-        missed = {row for row in acknowledged | published if row <= max(acknowledged)} - received
+        missed = (acknowledged | committed) - received
         print(
             f"{dict(counts)}: {len(acknowledged)} acknowledged, {len(missed)} missed, {len(received - published)} extra"
         )
