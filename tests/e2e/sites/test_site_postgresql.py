@@ -60,7 +60,7 @@ def test_postgresql_survives_site_switchovers_and_recovery_reports_its_data_loss
     assert cluster.group("db")["active"] == "dr1"
     assert_all_rows_are_served(rows)
 
-    wait_for_replicas(cluster, "Primary", "InStep", "Following")
+    wait_for_replicas(cluster, "Primary", "Following", "Following")  # Both standbys are now at the remote site.
     cluster.wait_ready(60)
     cluster.hasys("site", "move", "n1", "--yes", timeout=120)
     assert cluster.group("db")["active"] in ("n1", "n2")
