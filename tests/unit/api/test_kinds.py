@@ -59,6 +59,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/module_rollback.py",
     ),
     "PostgreSQL": (
+        "api/schema/postgresql_", "cli/commands/postgresql/", "store/leader/database_status.py",
+        "workflows/postgresql_",
         "api/schema/kinds/pooler.py", "api/schema/postgresql_backup_validation.py", "workflows/postgresql_backup.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
         "cli/commands/what_if.py", "cli/output/site_takeover_forecast.py", "cli/output/lost_node_state_masking.py",
