@@ -27,8 +27,12 @@ def test_postgresql_restore(share: str, servers: Servers, page: Reader) -> None:
     for machine in (n1, n2):
         machine.run("mkdir /mnt/backup && mount /dev/sdb /mnt/backup")
     servers.wait_redundant("db")
-    servers.follow("guides/postgresql-backup.md", "Set up backups")
+    n1.run("install -d -o postgres -g postgres -m 750 /mnt/backup/pgbackrest")
+    run_inline(servers, "n1", "hasys postgresql backup setup db --repository /mnt/backup/pgbackrest")
+    run_inline(servers, "n1", "hasys postgresql restart db --yes")
     servers.wait_success("n1", "hasys events | grep 'completed a backup'")
+    second = n1.run("date +%s").output.strip()  # pgBackRest records the end of a backup in whole seconds.
+    servers.wait_success("n1", f"test $(date +%s) -gt {second}")
     if servers.wait_redundant("db")["active"] != "n1":
         run_inline(servers, "n1", "hasys switchover db --to n1")
         servers.wait_redundant("db")

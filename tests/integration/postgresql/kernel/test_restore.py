@@ -151,6 +151,7 @@ async def test_latest_includes_the_commits_made_during_the_recovery() -> None:
         await write_segments(primary, range(1, 3))
         await insert(env, 3)
         await primary.power_off()
+        await primary.replica.restorer.prepare(LATEST, env.store.record)  # The new agent starts again.
         assert (await primary.replica.restorer.commit(LATEST, env.store.record)).is_complete
         await env.promote(primary)
         await env.wait_for_sync_standby(primary)
