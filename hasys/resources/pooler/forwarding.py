@@ -104,7 +104,7 @@ class ForwardingController:
 
     async def _cancel_when_obsolete(self, server: Server | None, scope: anyio.CancelScope) -> None:
         """Report a long pause, and end the session on a server that no longer matters, because that one may hang."""
-        while server in (self._get_servers() or [None]):
+        while server in (servers := self._get_servers()) or (server is None and not servers):
             if self._paused_for() > LONG_PAUSE_SECONDS:
                 self._on_problem(msg("pooler.holding", "holding clients: {cause}", cause=self._obstacle))
             await anyio.sleep(self._poll_interval())
