@@ -2388,6 +2388,7 @@ class DatabaseView(_message.Message):
     SYNCHRONOUS_STANDBYS_FIELD_NUMBER: _builtins.int
     ACKNOWLEDGEMENTS_FIELD_NUMBER: _builtins.int
     MAX_LAG_FIELD_NUMBER: _builtins.int
+    PREVIOUS_CLUSTER_FIELD_NUMBER: _builtins.int
     primary: _builtins.str
     """The node whose replica was last opened for writing."""
     timeline: _builtins.int
@@ -2396,6 +2397,8 @@ class DatabaseView(_message.Message):
     """The mode in the spec: Synchronous | Quorum | Asynchronous"""
     acknowledgements: _builtins.int
     """The number of them that must have a commit. 0 if commits wait for no standby."""
+    previous_cluster: _builtins.str
+    """The instance to which a major upgrade can be rolled back. Empty if there is none."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___DatabaseReplicaView]:
         """One for each node of the group."""
@@ -2418,10 +2421,11 @@ class DatabaseView(_message.Message):
         synchronous_standbys: _abc.Iterable[_builtins.str] | None = ...,
         acknowledgements: _builtins.int = ...,
         max_lag: _duration_pb2.Duration | None = ...,
+        previous_cluster: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["max_lag", b"max_lag"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "max_lag", b"max_lag", "primary", b"primary", "replicas", b"replicas", "replication", b"replication", "synchronous_standbys", b"synchronous_standbys", "timeline", b"timeline"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "max_lag", b"max_lag", "previous_cluster", b"previous_cluster", "primary", b"primary", "replicas", b"replicas", "replication", b"replication", "synchronous_standbys", b"synchronous_standbys", "timeline", b"timeline"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

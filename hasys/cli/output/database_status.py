@@ -113,6 +113,15 @@ def _describe_archive(database: api.DatabaseView) -> Iterator[str]:
             )
 
 
+def _describe_upgrade(database: api.DatabaseView) -> Iterator[str]:
+    if database.previous_cluster:
+        yield msg(
+            "database_status.upgrade_open",
+            "Major upgrade: {old} is kept for a rollback until 'hasys postgresql upgrade GROUP --finish'",
+            old=database.previous_cluster,
+        )
+
+
 _SUMMARIES: Sequence[Callable[[api.DatabaseView], Iterator[str]]] = (
     _describe_replication,
     _describe_archive,
@@ -120,5 +129,6 @@ _SUMMARIES: Sequence[Callable[[api.DatabaseView], Iterator[str]]] = (
     describe_configuration,
     describe_slots,
     describe_restores,
+    _describe_upgrade,
 )  # fmt: skip
 """The functions that yield the lines below the table."""

@@ -21,6 +21,7 @@ def database_view(group: pb.Group, database: pb.PostgreSQL, view: ClusterView | 
     result = api.DatabaseView(
         primary=record.primary,
         timeline=record.line,
+        previous_cluster=record.version_change.previous_cluster if record.version_change else "",
         replication=pb.PostgreSQLSpec.Replication.Name(database.spec.replication),
         synchronous_standbys=record.standby_set.names if record.standby_set.is_synchronous else (),
         acknowledgements=record.standby_set.acknowledgements,

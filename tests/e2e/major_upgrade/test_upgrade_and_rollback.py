@@ -32,6 +32,8 @@ def test_upgrade_keeps_every_row_and_rollback_quarantines_the_later_ones() -> No
         assert has_message(output, "cli_upgrade.rehearsed"), output
         assert (db.major_version(), db.writer.lost()) == (17, 0)
         assert db.query("select count(*) from pg_stats where tablename = 't'") == "1"
+        status = db.cluster.hasys("postgresql", "status", "db")
+        assert has_message(status, "database_status.upgrade_open", old=f"{OLD}/main"), status
         db.query("insert into t values (-1)")
 
         db.upgrade("--rollback")
