@@ -224,6 +224,7 @@ nav:
           - development/decisions/0042-postgresql-replication-modes.md
           - development/decisions/0043-postgresql-configuration-in-the-wal.md
           - development/decisions/0044-postgresql-restore-beside-the-database.md
+          - development/decisions/0045-postgresql-major-upgrade.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
