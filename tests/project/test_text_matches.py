@@ -39,6 +39,7 @@ FOREIGN_TEXT = frozenset({
     "(?:A list of|Consult the last)[^/]*/\\S*(?: for\\s+the probabl",
     'unrecognized configuration parameter "([^"]+)" in file "([^"',
     "cd .", "exit 0",
+    "administrator command",
     "diversion ", "installed ",
     "Error: ", "No such file or directory", "^\\s*chain in_(\\S+) \\{", "elements = {", "scope global",
     ' "(?:[^"\\\\]|\\\\.)*"?                                      # a', "Failed to", "No such resource", "Cancel ",

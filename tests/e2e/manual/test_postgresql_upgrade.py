@@ -37,6 +37,8 @@ def test_major_upgrade(servers: Servers, page: Reader) -> None:
         servers.write(name, "/etc/postgresql/15/main/conf.d/shop.conf", "work_mem = 7MB\n")
     n1.run(f"{LOCAL_PSQL} -c \"create user app password 'secret'\" -c 'create database shop owner app'")
     n1.run(f"{LOCAL_PSQL} shop -c 'set role app' -c \"create table orders as select 'keyboard' as item\"")
+    # Recent minor releases give each column the option pg_attver, which an earlier build of version 17 rejects.
+    n1.run(f"{LOCAL_PSQL} shop -c \"update pg_attribute set attoptions = null where attrelid = 'orders'::regclass\"")
     run_inline(servers, "n1", "hasys module install postgresql --group db --set address=192.0.2.120/24")
     servers.wait_redundant("db")
     for name in ("n1", "n2"):

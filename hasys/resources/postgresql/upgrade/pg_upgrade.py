@@ -36,10 +36,13 @@ _ISOLATION = {
 }
 _PASSED_STEP = re.compile(r"^(?:.* )?ok$", re.M)
 _NOISE = re.compile(
-    r"(?:A list of|Consult the last)[^/]*/\S*(?: for\s+the probable cause of the failure\.)?|\bfatal$|Failure, exiting",
+    r"(?:A list of|Consult the last)[^/]*/\S*(?: for\s+the probable cause of the failure\.)?"
+    r"|\*failure\*|\bfatal$|Failure, exiting",
     re.M,
 )
 """The parts of pg_upgrade's output that say nothing, or that refer to its temporary files."""
+_SHUTDOWN_ERROR = "administrator command"
+"""The end of the error that the other parallel jobs get when pg_upgrade stops its server after a failure."""
 
 
 def server_settings(work: Workspace, version: int, data: Path, config: Path) -> dict[str, str]:
@@ -90,17 +93,19 @@ def explain_failure(output: str, details: str) -> str:
     """
     explanation = _NOISE.sub("", _PASSED_STEP.split(output)[-1])
     reports, _, logs = details.partition("\n==========\n")
-    errors = [line for line in logs.splitlines() if re.search(r"\b(ERROR|FATAL|error):", line)]
-    return f"{explanation} {reports.strip() or ' '.join(errors[-2:])}"
+    lines = [line for line in logs.splitlines() if re.search(r"\b(ERROR|FATAL|error):", line)]
+    errors = [line for line in lines if _SHUTDOWN_ERROR not in line] or lines
+    return f"{explanation} {reports.strip() or ' '.join(errors[:2])}"
 
 
 async def _log_reports(work: Workspace, new: Locations) -> str:
-    """Append the reports and the ends of the logs of ``pg_upgrade`` to our log, and return them."""
+    """Append the reports and the logged errors of ``pg_upgrade`` to our log, and return them."""
     # Versions before 15 write them to the working directory.
     script = """
     files() { find "$1" -maxdepth 1 -name "$3"; [ ! -d "$2" ] || find "$2" -name "$3"; }
     files "$1" "$2" '*.txt' | while read -r file; do head -n 100 "$file"; done
     printf '\\n==========\\n'
-    files "$1" "$2" '*.log' | while read -r file; do tail -n 15 "$file"; done
+    files "$1" "$2" '*.log' | while read -r file; do grep -m 5 -A 3 -E '(ERROR|FATAL|error):' "$file"; done
+    true
     """
     return await work.run("/bin/sh", "-c", script, "hasys-reports", work.directory, new.data / "pg_upgrade_output.d")

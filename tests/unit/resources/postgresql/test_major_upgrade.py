@@ -137,6 +137,12 @@ Failure, exiting
     )
 
 
+def test_failure_of_one_parallel_job_is_not_hidden_by_the_shutdown_of_the_others() -> None:
+    stopped = "pg_restore: error: FATAL:  terminating connection due to administrator command\n"
+    details = "\n==========\npg_restore: error: ERROR:  function f() does not exist\n" + stopped * 3
+    assert pg_upgrade.explain_failure("", details).endswith("function f() does not exist")
+
+
 def test_step_request_survives_its_transport_and_unknown_options_are_refused() -> None:
     for request in (StepRequest(Step.FINISH), StepRequest(Step.SWITCH, 17, "/srv/pg data", True, True)):
         assert StepRequest.parse(request.to_arguments()) == request
