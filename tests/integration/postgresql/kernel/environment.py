@@ -8,7 +8,6 @@ kills a node's processes and leaves its files as they are.
 from __future__ import annotations
 
 import atexit
-import itertools
 import os
 import shutil
 import signal
@@ -48,8 +47,8 @@ BIN_DIR = postgresql_versions.bin_dir()
 PORT = 55440
 SUBNET = f"127.{os.getpid() // 250 % 250 + 1}.{os.getpid() % 250}"
 """Derived from the process ID, because several test processes can run servers at the same time."""
-_HOST_OFFSETS = itertools.count(0, 10)
-"""Yields the first host number of each environment."""
+_FREE_HOST_OFFSETS = list(range(0, 250, 10))
+"""The first host number of each environment. The numbers are reused, because a run may create more than 25."""
 PASSWORD = "made-of-words-for-the-test"
 BASE_SETTINGS = """
 shared_buffers = 16MB
@@ -395,7 +394,7 @@ class Environment:
     def __init__(self, directory: Path, tasks: TaskGroup, version: int, *, verbose: bool = False) -> None:
         self.version, self.bin_dir = version, postgresql_versions.bin_dir(version)
         self.directory, self.tasks, self.verbose = directory, tasks, verbose
-        self.started_at, self.host_offset = anyio.current_time(), next(_HOST_OFFSETS)
+        self.started_at, self.host_offset = anyio.current_time(), _FREE_HOST_OFFSETS.pop(0)
         self.cgroup = Cgroup(find_mount() / f"hasys.{directory.name}")
         self.store = FakeStore()
         self.spec = pb.PostgreSQLSpec()
@@ -516,6 +515,7 @@ class Environment:
                 await node.power_off()
             _remove_shared_memory(node.data / "postmaster.pid")
         self.cgroup.remove()
+        _FREE_HOST_OFFSETS.append(self.host_offset)
 
 
 def _create_temp_dir(prefix: str) -> Path:
