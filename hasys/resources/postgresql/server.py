@@ -178,6 +178,9 @@ class PostgresServer:
         await self.cluster.threads.run(self._collector_log.record_start_offset)
         argv = [self.cluster.program("postgres"), "-D", str(self.cluster.data)]
         argv += ["-c", f"config_file={self._config_file}"]
+        if self.cluster.name.startswith("/") and self.cluster.is_debian_layout:
+            # Unless postgresql.conf names these files, as Debian's does, the server looks for them next to the data.
+            argv += ["-c", f"hba_file={self.cluster.hba}", "-c", f"ident_file={self.cluster.ident}"]
         limits = await self.cluster.threads.run(insufficient_limits, self.cluster) if self.check_limits else {}
         argv += [arg for name, value in {**limits, **settings}.items() for arg in ("-c", f"{name}={value}")]
         if self.cluster.log is not None:
