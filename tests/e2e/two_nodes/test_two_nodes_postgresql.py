@@ -116,7 +116,6 @@ def test_safe_policy_loses_no_commit_across_reboots_and_an_override() -> None:
         db.wait_in_sync("n2")
         assert db.run_locally("n2", "select pg_postmaster_start_time()") == started
         assert db.writer.lost() == 0
-        print(db.cluster.hasys("events", "db"))
         db.wait_in_sync("n2")
 
         # The override ends with a reboot, so the store still assigns the group to n2, whose replica is outdated.
