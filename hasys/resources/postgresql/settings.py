@@ -78,6 +78,8 @@ _FORMER_STANDBY = ("primary_slot_name", "archive_cleanup_command", "recovery_end
 standby, where they would name a missing slot, delete the WAL archive, or run at each promotion."""
 _ALWAYS_FORCED = ("synchronous_standby_names", "primary_conninfo", "restore_command", *_RECOVERY_TARGETS)
 """Settings that must not reach postgresql.auto.conf, even before the persistent file exists."""
+RELOADABLE_RESTORE_COMMAND_VERSION = 14
+"""The first PostgreSQL version in which restore_command can change without a restart."""
 NO_TRIGGER_FILE_VERSION = 16
 """The first PostgreSQL version without promote_trigger_file."""
 _SPEC_MARKER = "# Required by the spec of the resource:\n"
@@ -162,7 +164,7 @@ class ManagedConfig:
         """Replace the runtime settings, which override the persistent ones. A running server needs a reload.
 
         ``recovery_target_timeline`` is read only at startup, and a running server reports a change of it as an error.
-        Its value is therefore kept unless it is given.
+        Its value is therefore kept unless it is given. In PostgreSQL 13, ``restore_command`` changes only with it.
         """
         self._write_runtime_settings({**_STANDBY_TIMING, **settings})
 
@@ -172,10 +174,12 @@ class ManagedConfig:
         self._write_runtime_settings({"synchronous_standby_names": standby_names, **slot_settings})
 
     def _write_runtime_settings(self, settings: dict[str, str]) -> None:
-        if _TIMELINE_SETTING not in settings and (
-            match := re.search(rf"^{_TIMELINE_SETTING} = '(.*)'$", self.read_runtime_file(), re.M)
-        ):
-            settings[_TIMELINE_SETTING] = match[1]
+        if _TIMELINE_SETTING not in settings:  # The server is running.
+            is_fixed = self.cluster.version < RELOADABLE_RESTORE_COMMAND_VERSION
+            for name in (_TIMELINE_SETTING, *(["restore_command"] if is_fixed else [])):
+                settings.pop(name, None)
+                if match := re.search(rf"^{name} = '(.*)'$", self.read_runtime_file(), re.M):
+                    settings[name] = match[1]
         self._create_runtime_dir()
         write_file(self.runtime_file, _render_settings(settings), self.cluster.user, durable=False)
 

@@ -267,3 +267,16 @@ def test_override_of_wal_level_ends_when_the_user_sets_a_sufficient_value(settin
     settings.write_persistent()
     settings.refresh(True, {"wal_level": own})
     assert ("wal_level = 'replica'" in settings.persistent_file.read_text()) is is_overridden
+
+
+@pytest.mark.parametrize("at_start", [{"restore_command": ""}, {}], ids=["started for promotion", "started as standby"])
+def test_restore_command_of_postgresql_13_keeps_its_value_from_the_start(settings, at_start):
+    """PostgreSQL 13 logs an error and shows a pending restart if a reload adds or removes the setting."""
+    settings.cluster.version = 13
+    settings.write_standby_settings(**at_start, recovery_target_timeline="latest")
+    settings.write_standby_settings(restore_command="")
+    assert ("restore_command" in settings.read_runtime_file()) == bool(at_start)
+    settings.write_primary_settings("")
+    assert ("restore_command" in settings.read_runtime_file()) == bool(at_start)
+    settings.write_standby_settings(recovery_target_timeline="latest")
+    assert "restore_command" not in settings.read_runtime_file()
