@@ -71,8 +71,6 @@ class PrimaryRole:
     async def run(self, peers: Callable[[], Sequence[Peer]], allow_alone: bool) -> None:
         """Promote the replica and run it until cancelled. Raise the error that ends the role."""
         context, record = self._context, self._store.record
-        if (record.primary, record.epoch) != (context.node, self._store.epoch):
-            context.set_state(ReplicaState.STARTING)  # Reset the state of an earlier epoch.
         hosts = [peer.host for peer in peers()]
         adopted = await self._try_adopt_running_primary(hosts)
         if not adopted:

@@ -218,6 +218,8 @@ class PostgresReplica:
             role = PrimaryRole(context, store, wait_for_permit)
             await run_with_side_tasks(partial(role.run, peers, allow_alone), side_tasks)
 
+        if (store.record.primary, store.record.epoch) != (context.node, store.epoch):
+            context.set_state(ReplicaState.STARTING)  # Reset the state of an earlier epoch, before anything waits.
         try:
             await self.restorer.install_if_committed(store, wait_for_permit)
             await context.restarter.run(run_role)
