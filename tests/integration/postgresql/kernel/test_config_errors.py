@@ -20,6 +20,8 @@ from tests.integration.postgresql.kernel.environment import (
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 INVALID_LINES = ("work_mem 4 MB", "work_memo = 4MB")
 """The first line has a syntax error, and the second sets a parameter that no PostgreSQL version knows."""
+STANDBY_SETTINGS = ["synchronous_standby_names", "synchronized_standby_slots"]
+"""The settings that hasys changes when it drops a standby. The second exists from PostgreSQL 17 on."""
 
 
 @pytest.fixture
@@ -45,14 +47,14 @@ def broken_config(*nodes: Node, line: str = INVALID_LINES[0]) -> Iterator[None]:
 async def test_commits_do_not_wait_for_a_sync_standby_lost_after_a_config_error(pair: Environment, line: str) -> None:
     first, second = pair.nodes
     settings_query = (
-        "select name, setting from pg_settings where source = 'configuration file' and name <> $1 order by name"
+        "select name, setting from pg_settings where source = 'configuration file' and name <> all($1) order by name"
     )
-    before = await first.query(settings_query, "synchronous_standby_names")
+    before = await first.query(settings_query, STANDBY_SETTINGS)
     with broken_config(first, line=line):
         await second.power_off()
         write = BackgroundWrite(first, 1)
         await pair.wait_until(lambda: write.confirmed is True)
-        assert await first.query(settings_query, "synchronous_standby_names") == before
+        assert await first.query(settings_query, STANDBY_SETTINGS) == before
         await second.start_standby()
         await pair.wait_for_sync_standby(first, second)
 
