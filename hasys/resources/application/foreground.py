@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from dataclasses import replace
 
 import anyio
 
@@ -32,6 +33,10 @@ class ForegroundService(Service):
         self._process: Process | None = None
         self._log_offset = 0
         """The size of the log in bytes when the process was started."""
+
+    def set_user(self, user: str) -> None:
+        """Run the process as ``user`` from its next start on."""
+        self._command = replace(self._command, user=user)
 
     async def adopt(self) -> bool:
         return self._attach_to_last_process() and self.paths.is_record_current(self.paths.load_record())

@@ -15,7 +15,7 @@ from hasys.api.schema.kinds.pooler import port_of
 from hasys.api.schema.protobuf_time_conversion import duration, duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.resources.application.foreground import ForegroundService
-from hasys.resources.application.service_interface import ServiceExit, ServicePaths, ServiceStatus, StartFailed
+from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.driver import DriverContext, PermanentError, State
 from hasys.resources.pooler.admin_console import AdminConsole, ConsoleUnavailable
 from hasys.resources.pooler.config_files import ConfigFiles, find_program
@@ -31,7 +31,7 @@ _LAUNCH_SCRIPT = 'ulimit -n "$(ulimit -Hn)"; exec pgbouncer "$1"'
 """Each client needs a file descriptor, and the usual soft limit is 1024."""
 
 
-class PoolerService(ForegroundService):
+class PoolerService(Service):
     """A PgBouncer. On SIGINT it finishes the running transactions and exits."""
 
     def __init__(
@@ -43,11 +43,19 @@ class PoolerService(ForegroundService):
         pause_timeout = duration_field_seconds(spec, "pause_timeout")
         command = ("/bin/sh", "-c", _LAUNCH_SCRIPT, "hasys-pooler", str(self._files.main_file))
         run = pb.Run(command=command, stop_signal="SIGINT", stop_timeout=duration(pause_timeout))
-        super().__init__(replace(paths, fingerprint=f"port {port_of(spec)}"), run)
+        super().__init__(replace(paths, fingerprint=f"port {port_of(spec)}"))
+        self._process = ForegroundService(self.paths, run)
         self._context, self._spec, self._environment = context, spec, environment
         self._pause_timeout = pause_timeout
         self._has_current_settings = False
         self._settings_error = ""
+
+    async def adopt(self) -> bool:
+        return await self._process.adopt()
+
+    def take_over(self, previous: Service) -> None:
+        self.started_at = previous.started_at
+        self._process.take_over(previous._process if isinstance(previous, PoolerService) else previous)
 
     async def start(self) -> None:
         """Start PgBouncer once there is a primary, whose roles and access rules it needs."""
@@ -66,9 +74,10 @@ class PoolerService(ForegroundService):
         except (OSError, SubprocessError) as e:
             raise StartFailed(concat(self._files.directory, ": ", e)) from None
         self._has_current_settings = True
-        self._command = replace(self._command, user=database.cluster.user)
+        self._process.set_user(database.cluster.user)
         await self._context.wait_for_permit()
-        await super().start()
+        await self._process.start()
+        self.started_at = self._process.started_at
         await self._wait_for_console()
         self.status = ServiceStatus()
 
@@ -76,7 +85,7 @@ class PoolerService(ForegroundService):
         deadline = anyio.current_time() + START_TIMEOUT_SECONDS
         while True:
             with anyio.move_on_after(START_POLL_SECONDS):
-                result = await super().wait_for_exit()
+                result = await self._process.wait_for_exit()
                 raise StartFailed(result.cause, result.code)
             try:
                 await AdminConsole(self._files.socket_path).execute("SHOW VERSION")
@@ -100,12 +109,15 @@ class PoolerService(ForegroundService):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self._create_controller(State.RUNNING).run)
             self._set_status(State.RUNNING, "")
-            result = await super().wait_for_exit()
+            result = await self._process.wait_for_exit()
             tasks.cancel_scope.cancel()
         return result
 
+    async def stop_gracefully(self) -> str:
+        return await self._process.stop_gracefully()
+
     async def stop(self, *, force: bool) -> str:
-        error = await super().stop(force=force)
+        error = await self._process.stop(force=force)
         with suppress(OSError):  # The next start removes the files too.
             await to_thread.run_sync(self._files.remove)
         return error
