@@ -11,7 +11,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.resources.pooler.config_files import find_settings_error, not_installed_message, render_check_file
+from hasys.model.pgbouncer_settings import find_settings_error, not_installed_message, render_check_file
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
 from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses

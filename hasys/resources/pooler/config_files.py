@@ -13,7 +13,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.model.coded_messages import msg, program_output
+from hasys.model.pgbouncer_settings import (
+    DEFAULT_SETTINGS,
+    find_settings_error,
+    not_installed_message,
+    render_check_file,
+    render_settings,
+)
 from hasys.resources.application.process import DEFAULT_PATH
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
@@ -22,18 +28,6 @@ PROGRAM_TIMEOUT_SECONDS = 30.0
 """The timeout for a helper program."""
 PREPARED_STATEMENTS_VERSION = (1, 21)
 """The first version of PgBouncer that supports named prepared statements in transaction mode."""
-_DEFAULTS = {
-    "max_client_conn": "1000",
-    "ignore_startup_parameters": "extra_float_digits",  # The JDBC driver sends it.
-    "client_tls_sslmode": "allow",  # The access rules say who needs TLS.
-    "server_tls_sslmode": "require",
-    "log_connections": "0",
-    "log_disconnections": "0",
-    "log_stats": "0",
-}
-"""The settings that the user can override."""
-_LOG_ERROR = re.compile(r" (?:ERROR|FATAL) (.*)")
-_EXPECTED_EXIT = re.compile("nowhere to listen|should not run as root")
 
 
 def find_program() -> str:
@@ -41,28 +35,6 @@ def find_program() -> str:
     if program := shutil.which("pgbouncer", path=DEFAULT_PATH):
         return program
     raise PermanentError(not_installed_message())
-
-
-def not_installed_message() -> str:
-    return msg("pooler.not_installed", "PgBouncer is not installed; install the package pgbouncer")
-
-
-def render_check_file(settings: Mapping[str, object]) -> str:
-    """Return a configuration file with which PgBouncer loads ``settings`` and then exits, because it has no socket.
-
-    PgBouncer has no option that only checks a file.
-    """
-    if settings.keys() & {"client_tls_cert_file", "client_tls_key_file"}:  # Without TLS, the files are not read.
-        settings = {"client_tls_sslmode": _DEFAULTS["client_tls_sslmode"], **settings}
-    return f"[pgbouncer]\n{_render(settings)}unix_socket_dir =\nauth_type = any\n"
-
-
-def find_settings_error(output: str) -> str:
-    """Return the error that PgBouncer printed for the result of :func:`render_check_file`, or "" if there is none."""
-    errors = [error for error in _LOG_ERROR.findall(output) if not _EXPECTED_EXIT.search(error)]
-    if not errors:
-        return ""
-    return msg("pooler.invalid_settings", "PgBouncer rejects the settings: {output}", output=program_output(errors[0]))
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +75,7 @@ class ConfigFiles:
         self._write(
             self.main_file.name,
             f"[databases]\n%include {self.directory / 'server.ini'}\n"
-            f"[pgbouncer]\n{_render(required)}%include {self.directory / 'settings.ini'}\n",
+            f"[pgbouncer]\n{render_settings(required)}%include {self.directory / 'settings.ini'}\n",
         )
 
     def remove(self) -> None:
@@ -125,14 +97,14 @@ class ConfigFiles:
     def write_settings(self, settings: Mapping[str, str]) -> None:
         """Write the user's settings. If PgBouncer rejects them, keep the old ones and raise ``PermanentError``."""
         program, certificate = find_program(), self.directory / "tls.pem"
-        defaults = {**_DEFAULTS, "client_tls_cert_file": certificate, "client_tls_key_file": certificate}
+        defaults = {**DEFAULT_SETTINGS, "client_tls_cert_file": certificate, "client_tls_key_file": certificate}
         version = tuple(map(int, re.findall(r"\d+", self._run(program, "--version"))[:2]))
         if version >= PREPARED_STATEMENTS_VERSION:
             defaults["max_prepared_statements"] = "200"
         self._write("check.ini", render_check_file({**defaults, **settings}))
         if error := find_settings_error(self._run(program, str(self.directory / "check.ini"))):
             raise PermanentError(error)
-        self._write("settings.ini", _render({**defaults, **settings}))
+        self._write("settings.ini", render_settings({**defaults, **settings}))
 
     def _run(self, *argv: str) -> str:
         account = pwd.getpwuid(self.directory.stat().st_uid)
@@ -155,7 +127,3 @@ class ConfigFiles:
             return False
         write_file(self.directory / name, text, self.directory.owner(), durable=False)
         return True
-
-
-def _render(settings: Mapping[str, object]) -> str:
-    return "".join(f"{name} = {value}\n" for name, value in settings.items())
