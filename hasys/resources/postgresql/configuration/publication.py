@@ -13,13 +13,12 @@ import json
 import os
 import zlib
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from hasys.resources.postgresql.configuration.file_set import ConfigFile, FileKind, Files
 from hasys.resources.postgresql.settings import ROLE
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 MAX_ANCESTORS = 200
 _NONCE_BYTES = 12
@@ -64,8 +63,6 @@ class Publication:
         """Return the publication, or None if ``text`` was not encrypted with this password."""
         if not text:
             return None
-        from cryptography.exceptions import InvalidTag
-
         try:
             data = base64.b64decode(text)
             plain = _cipher(password).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], None)
@@ -85,6 +82,4 @@ def store_statement(text: str) -> str:
 
 
 def _cipher(password: str) -> AESGCM:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # Only an agent that shares files pays for it.
-
     return AESGCM(hmac.digest(password.encode(), b"hasys configuration 1", "sha256"))
