@@ -582,12 +582,12 @@ _REASONS = (
     EventReason(
         "DatabaseRestored", W, "{resource} on {node} was restored from a backup: {cause}",
         meaning="An administrator replaced the database with `hasys postgresql restore`. The other replicas follow.",
-        no_advice="Nothing. The previous data is in the node's quarantine until you delete it.",
+        advice="Check the restored data. The previous data stays in the quarantine until you delete it.",
     ),
     EventReason(
         "RestoreAbandoned", W, "the restore of {resource} on {node} was abandoned: {cause}",
         meaning="The group was started on another node before the restored data was installed. That data is deleted.",
-        no_advice="Repeat `hasys postgresql restore` if you still need the restore.",
+        advice="Repeat 'hasys postgresql restore' if you still need the restore.",
     ),
     EventReason(
         "MajorUpgradeCompleted", N, "{resource} on {node} was upgraded: {cause}",
