@@ -48,6 +48,7 @@ from hasys.v1 import objects_pb2 as pb
         (DISK_FAILURE_PREFIX, "disk: "),
         (DRAINING_MESSAGE, "it drains"),
         (DRAIN_REASON, "shutdown"),
+        (settings._SPEC_MARKER, "# Required by the spec of the resource:\n"),
         (DRILL_COMMAND_PREFIX, "hasys drill "),
         (LARGE_PACKETS_LOST, "any address with large packets"),
         (NOT_OBSERVED, "the manager did not observe the cluster"),
