@@ -16,9 +16,11 @@ from hasys.resources.postgresql.backup.primary import request_backup
 from hasys.resources.postgresql.interfaces import ReplicaState
 from tests.integration.postgresql.kernel.backup_helpers import Repository, create_database, report, write_segments
 from tests.integration.postgresql.kernel.environment import PORT, SKIP_REASON, Environment, Node
+from tests.proofs import proves
 from tests.support.messages import has_message
 
 pytestmark = [
+    proves("K3"),
     pytest.mark.lab,
     pytest.mark.anyio,
     pytest.mark.timeout(400),

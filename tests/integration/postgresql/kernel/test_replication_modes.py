@@ -15,9 +15,10 @@ from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.environment import BackgroundWrite, Environment, Node, create_environment
 from tests.integration.postgresql.kernel.quarantine_helpers import clear_quarantine, only_entry
+from tests.proofs import proves
 from tests.support.messages import has_message
 
-pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
+pytestmark = [proves("K3"), pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 QUORUM, ASYNCHRONOUS = pb.PostgreSQLSpec.Quorum, pb.PostgreSQLSpec.Asynchronous
 
 

@@ -22,9 +22,11 @@ from hasys.resources.postgresql.restore.staging_area import StagingArea
 from tests.integration.postgresql.kernel.backup_helpers import Repository, report, write_segments
 from tests.integration.postgresql.kernel.environment import SKIP_REASON, Environment, Node, create_environment
 from tests.integration.postgresql.kernel.quarantine_helpers import clear_quarantine, only_entry, query_data_dir
+from tests.proofs import proves
 from tests.support.messages import has_message
 
 pytestmark = [
+    proves("K3"),
     pytest.mark.lab,
     pytest.mark.anyio,
     pytest.mark.deep,

@@ -15,8 +15,14 @@ from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.environment import SKIP_REASON, Environment, Node, create_environment
+from tests.proofs import proves
 
-pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
+pytestmark = [
+    proves("K3"),
+    pytest.mark.lab,
+    pytest.mark.anyio,
+    pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON),
+]
 RULE = "host all app 198.51.100.0/24 ldap ldapserver=ldap.example.com ldapbasedn=x ldapbindpasswd=very-secret"
 NEVER = 3600.0
 

@@ -18,10 +18,16 @@ from tests.integration.postgresql.kernel.slot_helpers import (
     wait_for_copies,
     wait_for_query,
 )
+from tests.proofs import proves
 from tests.support.databases.postgresql_versions import DEFAULT_VERSION, SUPPORTED_VERSIONS, requires_postgresql
 from tests.support.messages import english, has_message
 
-pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
+pytestmark = [
+    proves("K3"),
+    pytest.mark.lab,
+    pytest.mark.anyio,
+    pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON),
+]
 
 CREATE_SLOT = "select from pg_create_logical_replication_slot('changes', 'test_decoding')"
 HAS_SLOT = "select true from pg_replication_slots where slot_name = $1 and not temporary"
