@@ -163,6 +163,8 @@ class ManagedReplica(ReplicaRecordClient):
         self._history: DatabaseHistory | None = None
         """What the files say about the replica's past. It is read only while the record names no primary."""
         self._last_report = pb.CopyStatus()
+        self._is_driven = False
+        """Whether a driver has begun to run the primary, and has not stopped it yet."""
         self.keeper: TwoNodeRecordKeeper | None = None
         """The keeper of this node's copy of the record, in a cluster of two nodes without a witness."""
         if context.two_nodes is not None:
@@ -223,6 +225,7 @@ class ManagedReplica(ReplicaRecordClient):
 
     async def acquire_record(self, epoch: int, on_wait: Callable[[str], None]) -> None:
         """Wait until this node may change the record under ``epoch``. See :meth:`TwoNodeRecordKeeper.acquire`."""
+        self._is_driven = True
         if self.keeper is not None:
             was_adopted = self.record.epoch == epoch and Cgroup(self.cgroup).is_populated()
             await self.keeper.acquire(epoch, on_wait, is_running=was_adopted or self._is_promoted())
@@ -258,7 +261,10 @@ class ManagedReplica(ReplicaRecordClient):
 
     # ------------------------------------------------------------ control
     def start_following(self) -> None:
-        """Start following the primary, unless the replica already does."""
+        """Start following the primary, unless the replica already does or a driver is running it."""
+        group = self._context.cache.groups.get(self.ref.group)
+        if self._is_driven and group is not None and group.status.assignment.node == self._context.node:
+            return  # The leader has adopted a quorum override, and the guard has yet to permit the new epoch.
         if self._idle.is_set():
             self._idle, self._scope = anyio.Event(), anyio.CancelScope()
             self._context.tasks.start_soon(self._follow_primary, self._scope, self._idle)
@@ -414,6 +420,7 @@ class ManagedReplica(ReplicaRecordClient):
 
     async def stop(self, *, force: bool) -> None:
         """Take control of the replica and stop its server. See :meth:`PostgresReplica.stop`."""
+        self._is_driven = False
         await self.stop_following()
         try:
             replica = await self.get_replica()

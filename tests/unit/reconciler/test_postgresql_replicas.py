@@ -4,6 +4,7 @@ import anyio
 import pytest
 
 from hasys.api.schema.kinds import wrap
+from hasys.guard.client import OverrideStarted
 from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
 from hasys.reconciler.in_memory_object_cache import ObjectCache
@@ -48,6 +49,21 @@ async def test_standby_follows_primary_until_permit_and_is_promoted_without_rest
         agent.permit("web", 2)
         await anyio.sleep(1)
         assert agent.take_log() == ["db follows no more", "db leads"]
+
+
+async def test_primary_of_an_adopted_override_does_not_follow_while_it_waits_for_the_new_permit(tmp_path):
+    async with running_agent(tmp_path) as agent:
+        agent.guard.overrides["web"] = OverrideStarted("web", 2)
+        agent.put(node("n2"), assigned_group("n2"), database())
+        agent.permit("web", 2)
+        await anyio.sleep(1)
+        assert "db leads" in agent.take_log()
+        agent.put(assigned_group("n1", 3))
+        await anyio.sleep(1)
+        agent.permit("web", 3)
+        await anyio.sleep(1)
+        assert "db follows n2" not in (log := agent.take_log())
+        assert "db leads" in log
 
 
 async def test_replica_follows_new_primary_after_switchover(tmp_path):
