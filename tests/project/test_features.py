@@ -27,6 +27,7 @@ IDS = [
     "J7",
     "K1",
     "K2",
+    "K3",
 ]
 FEATURES = feature_rows()
 
