@@ -93,7 +93,7 @@ def test_search_finds_pasted_text_and_prefers_pages_for_administrators(page: Pag
         "--accept-loss": "reference/commands",
         "node.yaml": "reference/settings",
         "split-brain": "guides/quorum-loss",
-        "asynchronous": "guides/disaster-recovery",
+        "asynchronous": "guides/postgresql-replication",
         "STONITH": "guides/fencing",
         "과반수": "ko/troubleshooting",  # The heading has a particle after the word.
         unicodedata.normalize("NFD", "절체"): "ko/daily-operation",
