@@ -11,10 +11,11 @@ from dataclasses import replace
 from hasys.api.schema import field_rules
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.api.server.replica_record_updates import database_not_found
 from hasys.model import cluster_level, major_version_change
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
-from hasys.model.errors import NotFound, Refused
+from hasys.model.errors import Refused
 from hasys.model.major_version_change import Rollback, Upgrade
 from hasys.store.record_conversion import group_record, write_record
 from hasys.store.state_machine import ClusterStateMachine
@@ -39,15 +40,7 @@ def plan_version_change(
     group = machine.get(Ref("Group", "", request.group))
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     if group is None or database is None:
-        raise NotFound(
-            msg(
-                "api.member_object_not_found",
-                "{kind} {name!r} does not exist in group {group!r}",
-                kind="PostgreSQL",
-                name=request.name[:80],
-                group=request.group[:80],
-            )
-        )
+        raise database_not_found(request)
     record, old_cluster = group_record(group.group.status), database.postgresql.spec.cluster
     updated = _apply(request, group.group, record.copies.get(request.name, ReplicaRecord()), old_cluster)
     new_group = copy_object(group)

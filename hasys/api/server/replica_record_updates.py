@@ -43,7 +43,7 @@ def plan_record_change(
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))
     if stored is None or (database is None and (volume is None or machine.cluster_level < KINDS["PostgreSQL"].level)):
-        raise _database_not_found(request)
+        raise database_not_found(request)
     record = group_record(stored.group.status)
     assignment, first = record.assignment, database.postgresql.spec.first_copy if database is not None else ""
     if (assignment.node, assignment.epoch) != (request.node, request.epoch):
@@ -91,7 +91,7 @@ def plan_record_replacement(
         raise Refused(msg("api.unknown_change", "the request contains no change that this version supports"))
     stored = machine.get(Ref("Group", "", request.group))
     if stored is None or machine.get(Ref("PostgreSQL", request.group, request.name)) is None:
-        raise _database_not_found(request)
+        raise database_not_found(request)
     record = group_record(stored.group.status)
     generation = record.copies.get(request.name, ReplicaRecord()).generation
     check_generation(generation, request.generation)
@@ -103,7 +103,8 @@ def plan_record_replacement(
     return mutation, new.group.status.copies[request.name]
 
 
-def _database_not_found(request: api_pb2.ChangeCopiesRequest) -> NotFound:
+def database_not_found(request: api_pb2.ChangeCopiesRequest) -> NotFound:
+    """Return the error for a request that names a database which does not exist."""
     return NotFound(
         msg(
             "api.member_object_not_found",
