@@ -70,8 +70,8 @@ class UpgradableDatabase:
 
     def host_path(self, node: str, path: str) -> Path:
         """Return the path under which the test reaches a file of PostgreSQL, even while the machine is off."""
-        folder = next(folder for folder in database.FOLDERS if path.startswith(folder))
-        return Path(self.cluster.machine(node).devices[folder] + path.removeprefix(folder))
+        mount = next(mount for mount in database.FOLDERS if path.startswith(mount))
+        return Path(self.cluster.machine(node).devices[mount] + path.removeprefix(mount))
 
     def quarantine(self, node: str) -> list[Path]:
         """Return the directories of a node's quarantine entries."""
