@@ -20,6 +20,7 @@ from tests.support.databases.upgradable_database import (
     UpgradableDatabase,
     upgradable_database,
 )
+from tests.support.files import read_if_exists
 from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(900)]
@@ -88,7 +89,7 @@ def test_faults_at_each_stage_lose_no_row() -> None:
 
         def is_retired(node: str) -> bool:
             marker = db.host_path(node, f"{OLD_DATA}.upgrade")
-            return marker.exists() and '"retired"' in marker.read_text()
+            return '"retired"' in read_if_exists(marker)
 
         _interrupt_upgrade(db, lambda: is_linking("n1"), lambda: db.cluster.machine("n1").kill("agent"))
         active = db.wait_redundant()

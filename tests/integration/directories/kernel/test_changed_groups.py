@@ -10,6 +10,7 @@ import pytest
 from hasys.directories.storage import local_replica, standby_read_only_mount
 from tests.proofs import proves
 from tests.support.directories.environment import Environment, Node, create_environment, wait_until
+from tests.support.files import read_if_exists
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -59,9 +60,7 @@ def test_added_directory_quarantines_existing_files_and_replicas_stay_in_sync(tm
             (directory_path(node, "more") / "file").write_text(f"of {node.name}")
         restart(env, "data", "more")
         replicated = directory_path(n2, "more") / "file"
-        wait_until(
-            lambda: replicated.exists() and replicated.read_text() == "of n1", "n2 has the files of the writer", n2
-        )
+        wait_until(lambda: read_if_exists(replicated) == "of n1", "n2 has the files of the writer", n2)
         env.wait_in_sync(n1, n2)
         assert dict(env.store.replica_set.members) == incarnations, "an orderly restart ends no life"
         assert quarantined_contents(directory_path(n2, "more")) == {b"of n2"}

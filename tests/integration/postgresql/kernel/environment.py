@@ -41,6 +41,7 @@ from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 from tests.support.databases import postgresql_versions
+from tests.support.files import read_if_exists
 
 BIN_DIR = postgresql_versions.bin_dir()
 """The programs of the default version: the newest Debian installation, unless ``HASYS_POSTGRESQL`` is set."""
@@ -600,7 +601,7 @@ def format_status(status: ReplicaStatus) -> str:
 
 def _remove_shared_memory(pid_file: Path) -> None:
     """Remove the shared memory that a killed server leaves behind for the next server on the same data directory."""
-    if pid_file.exists() and len(lines := pid_file.read_text().splitlines()) > 6 and lines[6].split():
+    if len(lines := read_if_exists(pid_file).splitlines()) > 6 and lines[6].split():
         subprocess.run(["ipcrm", "-m", lines[6].split()[1]], check=False, stderr=subprocess.DEVNULL)
 
 

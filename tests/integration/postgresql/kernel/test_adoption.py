@@ -14,6 +14,7 @@ from hasys.resources.postgresql import unlogged_table_preservation
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.server import find_postmasters
 from tests.integration.postgresql.kernel.environment import Environment, Node, create_environment
+from tests.support.files import read_if_exists
 from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
@@ -26,7 +27,7 @@ async def running_without_hasys(node: Node) -> AsyncIterator[subprocess.Popen[by
     server = node.start_unmanaged()
     pid_file = node.data / "postmaster.pid"
     try:
-        await node.env.wait_until(lambda: pid_file.exists() and "ready" in pid_file.read_text())
+        await node.env.wait_until(lambda: "ready" in read_if_exists(pid_file))
         yield server
     finally:
         server.send_signal(signal.SIGINT)
