@@ -199,6 +199,7 @@ postgresql: $(STAMP)  ## suite: PostgreSQL replication on real servers: all test
 postgresql-versions: $(STAMP)  ## suite: the PostgreSQL tests on each major version (root, long); POSTGRESQL_VERSIONS="13 18" ARGS="-m 'not deep'"
 	@sh tools/debian.sh faketime
 	@sh tools/postgresql.sh $(POSTGRESQL_VERSIONS)
+	@sh tools/pgbackrest.sh
 	@failed=; for version in $(POSTGRESQL_VERSIONS); do \
 		[ -d /usr/lib/postgresql/$$version/bin -o -d /opt/hasys-tests/postgresql/$$version ] || continue; \
 		echo "PostgreSQL $$version"; \

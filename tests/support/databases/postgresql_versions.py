@@ -14,12 +14,16 @@ import pytest
 
 from hasys.lab import database
 from hasys.lab.machine import Machine
+from hasys.resources.application import process
 from hasys.resources.postgresql import program_directories
+from hasys.resources.postgresql.backup import pgbackrest
 from tests.skips import MISSING_POSTGRESQL
 
 SUPPORTED_VERSIONS = (13, 14, 15, 16, 17, 18)
 OTHER_BUILDS = Path("/opt/hasys-tests/postgresql")
 """The directory in which ``tools/postgresql.sh`` installs each version."""
+NEWER_PGBACKREST = Path("/opt/hasys-tests/pgbackrest/bin")
+"""The directory in which ``tools/pgbackrest.sh`` installs a pgBackRest that supports all of these versions."""
 
 
 def _find_installations() -> tuple[dict[int, Path], int]:
@@ -58,9 +62,16 @@ def requires_postgresql(*versions: int) -> pytest.MarkDecorator:
 
 
 def expose_in_this_process() -> None:
-    """Let hasys code that runs in the test process find the programs of every installed version."""
+    """Let hasys code that runs in the test process find the programs of every installed version.
+
+    If the default version is newer than Debian's, hasys and the servers that it starts also use the newer pgBackRest.
+    """
     default = (str(bin_dir()),) if os.environ.get("HASYS_POSTGRESQL", "").startswith("/") else ()
     program_directories.BIN_DIR_PATTERNS = (*default, f"{database.PROGRAMS}/{{}}/bin", f"{OTHER_BUILDS}/{{}}/bin")
+    is_newer = not any(is_debian_build(version) for version in _BIN_DIRS if version >= DEFAULT_VERSION)
+    if is_newer and not pgbackrest.SEARCH_PATH.startswith(str(NEWER_PGBACKREST)):
+        pgbackrest.SEARCH_PATH = f"{NEWER_PGBACKREST}:{pgbackrest.SEARCH_PATH}"
+        process.DEFAULT_PATH = f"{NEWER_PGBACKREST}:{process.DEFAULT_PATH}"
 
 
 def install_programs(machine: Machine, *versions: int) -> None:

@@ -13,6 +13,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.field_rules import fill_defaults
+from hasys.resources.postgresql.backup import pgbackrest
 from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.environment import Environment, Node, create_environment
@@ -90,7 +91,12 @@ class Repository:
 
     def pgbackrest(self, *arguments: str) -> str:
         """Run pgBackRest as an administrator would, and return its output."""
-        return _run("pgbackrest", f"--config={self.config}", f"--stanza={self.stanza}", *arguments)
+        return _run(pgbackrest_program(), f"--config={self.config}", f"--stanza={self.stanza}", *arguments)
+
+
+def pgbackrest_program() -> str:
+    """Return the path of the pgBackRest that hasys uses with the default version of PostgreSQL."""
+    return shutil.which(pgbackrest.PROGRAM, path=pgbackrest.SEARCH_PATH) or pgbackrest.PROGRAM
 
 
 def _run(*argv: str | Path) -> str:

@@ -17,7 +17,13 @@ from hasys.resources.postgresql.backup.primary import request_backup
 from hasys.resources.postgresql.backup.setup_checks import prepare_primary
 from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
 from hasys.v1 import objects_pb2 as pb
-from tests.integration.postgresql.kernel.backup_helpers import Repository, create_database, report, write_segments
+from tests.integration.postgresql.kernel.backup_helpers import (
+    Repository,
+    create_database,
+    pgbackrest_program,
+    report,
+    write_segments,
+)
 from tests.integration.postgresql.kernel.environment import PASSWORD, SKIP_REASON, Environment
 from tests.support.databases.s3_mock import ACCESS_KEY, BUCKET, run_s3_mock
 from tests.support.messages import has_message, pattern
@@ -55,7 +61,7 @@ def run_repository_host(env: Environment, repository: Repository) -> Iterator[No
         f"repo1-host-type=tls\nrepo1-host-port={REPOSITORY_HOST_PORT}\nrepo1-host-config={host_config}\n"
         + "".join(f"repo1-host-{kind}-file={path}\n" for kind, path in files)
     )
-    argv = [*setpriv_prefix("postgres"), "pgbackrest", "server", "--no-config", "--tls-server-auth=hasys=*"]
+    argv = [*setpriv_prefix("postgres"), pgbackrest_program(), "server", "--no-config", "--tls-server-auth=hasys=*"]
     argv += [f"--tls-server-address={address}", f"--tls-server-port={REPOSITORY_HOST_PORT}"]
     with subprocess.Popen([*argv, *(f"--tls-server-{kind}-file={path}" for kind, path in files)], cwd="/") as server:
         try:
