@@ -1,5 +1,5 @@
 name: postgresql
-version: "4"
+version: "5"
 proven: true
 title: {en: PostgreSQL with a replica on every server, ko: 모든 서버에 데이터 사본이 있는 PostgreSQL}
 include: [storage, config, cloud, address-check]
