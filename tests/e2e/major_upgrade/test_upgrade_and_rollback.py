@@ -122,6 +122,28 @@ def test_unusual_instance_survives_upgrade_rollback_second_upgrade_and_finish() 
         assert -1 in db.rows()
 
 
+@pytest.mark.deep
+@requires_postgresql(17)
+def test_shared_and_own_settings_of_the_primary_survive_upgrade_and_rollback() -> None:
+    with upgradable_database(OLD, 17, spec="sharedConfig: true") as db:
+
+        def show(node: str, name: str) -> str:
+            return run_sql(db.cluster.machine(node), f"show {name}")
+
+        db.cluster.hasys("postgresql", "config", "set", "db", "work_mem=7MB")
+        db.cluster.hasys("postgresql", "config", "set", "db", "--node", "n1", "work_mem=5MB")
+        db.query("alter system set cluster_name = 'first'")
+        db.upgrade("--to", "17", "--skip-rehearsal")
+        db.wait_redundant()
+        db.cluster.hasys("postgresql", "reload", "db")
+        assert (show("n1", "work_mem"), show("n2", "work_mem"), show("n1", "cluster_name")) == ("5MB", "7MB", "first")
+
+        db.upgrade("--rollback")
+        db.wait_redundant()
+        db.cluster.hasys("postgresql", "reload", "db")
+        assert (show("n1", "work_mem"), show("n2", "work_mem"), show("n1", "cluster_name")) == ("5MB", "7MB", "first")
+
+
 def _use_plain_layout(machine: Machine) -> None:
     data, programs = f"{HOME}/shop", bin_dir(OLD)
     machine.run("pg_dropcluster", "--stop", str(OLD), "main")

@@ -6,11 +6,13 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions, write_file
+from hasys.resources.postgresql.configuration.sharing_state import SharingState, read_state, write_state
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME, PostgresCluster
 from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.postgresql.upgrade.locations import Locations
@@ -18,8 +20,9 @@ from hasys.resources.postgresql.upgrade.tools import ToolFailed, Workspace
 
 AUTO_CONF = "postgresql.auto.conf"
 _SERVER_FILES = re.compile(
-    r"base|global|PG_VERSION|pg_(?!hba|ident)\w+|postmaster\.\w+|\w+\.signal|(backup_label|tablespace_map)(\.old)?"
-    r"|backup_manifest|current_logfiles|lost\+found"
+    r"base|global|PG_VERSION|postmaster\.\w+|\w+\.signal|(backup_label|tablespace_map)(\.old)?"
+    r"|backup_manifest|current_logfiles|lost\+found|pg_(commit_ts|dynshmem|logical|multixact|notify|replslot|serial"
+    r"|snapshots|stat|stat_tmp|subtrans|tblspc|twophase|wal|xact)"
 )
 """The entries at the top level of a data directory that belong to the server of one version."""
 _UNKNOWN_PARAMETER = re.compile(r'unrecognized configuration parameter "([^"]+)" in file "([^"]+)" line (\d+)')
@@ -85,6 +88,13 @@ def copy_files(old: PostgresCluster, new: Locations) -> None:
             _copy_attributes(source, target)
             if source.suffix == ".conf":
                 rewrite_keeping_permissions(target, with_new_paths(read_file(target), old, new), old.user)
+
+
+def carry_over_hidden_settings(old: PostgresCluster, new: Locations, password: str) -> None:
+    """Let the new primary publish the ``ALTER SYSTEM`` settings that its node overrides, which its files lack."""
+    state = read_state(old, password)
+    if state.hidden:
+        write_state(replace(old, data=new.data), password, SharingState(state.publication, state.hidden))
 
 
 def _include_node_file(settings: ManagedConfig, new: Locations) -> None:

@@ -15,6 +15,8 @@ from hasys.model.database_replica_record import MajorVersionChange
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data, data_directories, debian_units, distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
+from hasys.resources.postgresql.configuration.merging import node_values
+from hasys.resources.postgresql.configuration.syntax import split_lines
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME, PostgresCluster, find_cluster
 from hasys.resources.postgresql.replica_context import ReplicaContext
@@ -164,8 +166,11 @@ def _reinstate(old: PostgresCluster, state: UpgradeMarker) -> None:
 def _remove_server_files(old: PostgresCluster, state: UpgradeMarker) -> None:
     """Remove the data of a retired instance. The user's files, and the link to a separate WAL directory, remain."""
     entries = [entry for entry in old.data.iterdir() if configuration.is_server_file(entry.name)]
-    entries += [old.data / configuration.AUTO_CONF, old.data / MANAGED_CONFIG_NAME]
+    auto_conf = old.data / configuration.AUTO_CONF
+    entries += [auto_conf, old.data / MANAGED_CONFIG_NAME]
     kept = [] if old.is_debian_layout else [old.data / "PG_VERSION"]
+    if node_values(split_lines(read_file(auto_conf))):  # A rollback needs them, such as the port to reach the primary.
+        kept.append(auto_conf)
     if (wal := locations.separate_wal_dir(old.data)) is not None:
         entries += [entry for entry in wal.glob("*") if _WAL_FILES.fullmatch(entry.name)]
         kept.append(old.data / "pg_wal")

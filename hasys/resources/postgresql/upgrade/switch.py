@@ -21,6 +21,7 @@ from hasys.resources.postgresql.program_directories import find_bin_dir
 from hasys.resources.postgresql.remote_primary_queries import UpstreamUnavailable
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.upgrade import catalog_facts, checks, locations, marker, new_instance, pg_upgrade, tools
+from hasys.resources.postgresql.upgrade.configuration import carry_over_hidden_settings
 from hasys.resources.postgresql.upgrade.marker import Stage, UpgradeMarker
 
 MAX_CHECKPOINT_RECORD_BYTES = 256
@@ -96,6 +97,7 @@ class VersionSwitch:
         tablespaces = tuple((await old.threads.run(locations.tablespace_dirs, old.data)).values())
         state = replace(state, stage=Stage.CONVERTING, linked=link, tablespaces=tablespaces)
         await old.threads.run(marker.write, old, state)
+        await old.threads.run(carry_over_hidden_settings, old, state.new, self._context.password)
         await old.threads.run(control_data.remove_signal_files, old)
         async with tools.workspace(self._context) as work:
             await pg_upgrade.run(work, old.data, state.new, superuser, link=link)

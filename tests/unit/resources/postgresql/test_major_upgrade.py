@@ -8,13 +8,15 @@ from pathlib import Path
 
 import pytest
 
+from hasys.model.database_replica_record import MajorVersionChange
 from hasys.model.errors import Refused
 from hasys.model.major_upgrade_steps import Step, StepRequest
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.resources.postgresql.upgrade import checks, configuration, locations, new_instance, pg_upgrade
+from hasys.resources.postgresql.upgrade import checks, configuration, locations, new_instance, old_instance, pg_upgrade
 from hasys.resources.postgresql.upgrade.catalog_facts import CatalogFacts, Slot
 from hasys.resources.postgresql.upgrade.locations import Locations
+from hasys.resources.postgresql.upgrade.marker import Stage, UpgradeMarker
 from tests.support.messages import has_message, pattern
 
 FACTS = CatalogFacts("admin", "EUC_KR", "C", "ko_KR.euckr", False, 1 << 22, 1 << 30, ("postgres",), 0, (), ())
@@ -69,6 +71,24 @@ def test_plain_layout_carries_over_the_files_of_the_user_but_not_of_the_server(t
     assert {str(file.relative_to(new)) for file in new.rglob("*") if file.is_file()} == carried
     assert (new / "postgresql.conf").read_text() == f"include = '{new}/conf.d/a.conf'\n"
     assert (new / "tls/server.key").stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize(
+    ("auto_conf", "kept"), [("work_mem = '7MB'\n", set()), ("port = '6543'\n", {"postgresql.auto.conf"})]
+)
+def test_releasing_the_linked_files_keeps_the_files_of_the_user_and_the_settings_of_the_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, auto_conf: str, kept: set[str]
+) -> None:
+    old = make_cluster("15/main", tmp_path / "15", tmp_path / "etc")
+    users = {"pg_log/a.log", "pg_archive/000000010000000000000001", "pg_backup", "log/a.log"}
+    servers = {"PG_VERSION", "base/1/1259", "pg_wal/x", "pg_xact/0000", "pg_stat_tmp/x", "postgresql.auto.conf"}
+    for name in users | servers:
+        (old.data / name).parent.mkdir(parents=True, exist_ok=True)
+        (old.data / name).write_text(auto_conf)
+    state = UpgradeMarker(Stage.RETIRED, locations.derive(old, 17), linked=True)
+    monkeypatch.setattr(old_instance, "find_previous", lambda change: (old, state))
+    old_instance.release_shared_files(MajorVersionChange("17/main", 1, "15/main"))
+    assert {str(file.relative_to(old.data)) for file in old.data.rglob("*") if file.is_file()} == users | kept
 
 
 def test_removed_setting_is_disabled_only_in_the_files_of_the_new_instance(tmp_path: Path) -> None:
