@@ -42,7 +42,7 @@ async def check_node(context: ReplicaContext, request: StepRequest, local_node: 
     if context.get_spec().HasField("backup"):  # Otherwise the new version could not archive its WAL.
         await check_supported(old, new.version)
     facts = await catalog_facts.query_facts(context)
-    await old.threads.run(_check_directories, old, new, request)
+    await old.threads.run(check_directories, old, new, request)
     if request.copy or not is_primary:
         await old.threads.run(check_space, new.data, facts.size_bytes)
     notes = check_primary(facts, old.version, accept_slot_loss=request.accept_slot_loss) if is_primary else []
@@ -144,19 +144,29 @@ def _check_programs(version: int) -> None:
         )
 
 
-def _check_directories(old: PostgresCluster, new: Locations, request: StepRequest) -> None:
+def check_directories(old: PostgresCluster, new: Locations, request: StepRequest) -> None:
+    """Raise ``PermanentError`` unless the new instance can be created where deleting the old one leaves it intact."""
+    if old.name.startswith("/") and old.is_debian_layout:  # That directory may hold any other files, even the data.
+        raise PermanentError(
+            msg(
+                "major_upgrade.separate_configuration",
+                "this command needs Debian's layout or postgresql.conf in the data directory, but {config} is outside "
+                "{path}; remove the group, run pg_upgrade yourself, and create the group again",
+                config=old.config,
+                path=old.data,
+            )
+        )
     if (state := marker.read(old)) is None or state.new != new:  # What an earlier attempt has left is replaced.
         new_instance.check_vacant(new)
-    if new.data.is_relative_to(old.data) or not (
-        locations.is_same_file_system(old.data, new.data) or (request.copy and request.data_directory)
-    ):
+    parents = [path for path in (old.data, old.config.parent) if new.data.resolve().is_relative_to(path.resolve())]
+    if parents or not (locations.is_same_file_system(old.data, new.data) or (request.copy and request.data_directory)):
         raise PermanentError(
             msg(
                 "major_upgrade.other_file_system",
                 "the new data directory {new} must be outside {old} and on the same file system; choose it with "
                 "--data-directory, and add --copy for another file system",
                 new=new.data,
-                old=old.data,
+                old=parents[0] if parents else old.data,
             )
         )
     wal = locations.separate_wal_dir(old.data)

@@ -91,6 +91,24 @@ def test_releasing_the_linked_files_keeps_the_files_of_the_user_and_the_settings
     assert {str(file.relative_to(old.data)) for file in old.data.rglob("*") if file.is_file()} == users | kept
 
 
+@pytest.mark.parametrize("directory", ["15/main/new", "link/new", "other/../15/main/new", "etc/15/main/new"])
+def test_new_data_directory_is_refused_where_finishing_would_delete_it(tmp_path: Path, directory: str) -> None:
+    old = make_cluster("15/main", tmp_path / "15/main", tmp_path / "etc/15/main")
+    for path in (old.data, old.config.parent, tmp_path / "other"):
+        path.mkdir(parents=True)
+    (tmp_path / "link").symlink_to(old.data)
+    request = StepRequest(Step.CHECK, 17, str(tmp_path / directory))
+    checks.check_directories(old, locations.derive(old, 17), request)  # The default directory is accepted.
+    with pytest.raises(PermanentError, match=pattern("major_upgrade.other_file_system")):
+        checks.check_directories(old, locations.derive(old, 17, request.data_directory), request)
+
+
+def test_separate_configuration_directory_is_refused_outside_debian(tmp_path: Path) -> None:
+    old = make_cluster(str(tmp_path / "pgsql"), tmp_path / "pgsql/data", tmp_path / "pgsql")
+    with pytest.raises(PermanentError, match=pattern("major_upgrade.separate_configuration")):
+        checks.check_directories(old, locations.derive(old, 17), StepRequest(Step.CHECK, 17))
+
+
 def test_removed_setting_is_disabled_only_in_the_files_of_the_new_instance(tmp_path: Path) -> None:
     new, shared = Locations("17/main", 17, tmp_path / "data", tmp_path / "etc"), tmp_path / "shared.conf"
     new.config_dir.mkdir()
