@@ -615,8 +615,8 @@ _REASONS = (
     ),
     EventReason(
         "SlotsLost", W, "{resource} on {node} lost replication slots: {cause}",
-        meaning="The new primary had no usable copy of these slots, PostgreSQL invalidated them to protect the WAL "
-        "disk, or a consumer is so far ahead after a failover that it may skip changes.",
+        meaning="The new primary had no usable copy of these slots, or PostgreSQL invalidated them to protect the WAL "
+        "disk.",
         advice="Create each slot again and resynchronize its consumer, which has missed changes.",
     ),
     EventReason(
@@ -631,11 +631,17 @@ _REASONS = (
         "so that a failover does not have to.",
     ),
     EventReason(
-        "SlotConsumerAhead", W, "{resource} on {node} has a logical consumer that is ahead of it: {cause}",
+        "SlotConsumerAhead", W, "{resource} on {node} has a logical consumer that may be ahead of it: {cause}",
         meaning="The consumer misses no change. It may have received transactions that the former primary never "
         "acknowledged, and that the database no longer contains.",
         advice="Compare the consumer's most recent data with the database. With PostgreSQL 17 or later, the slot "
         "option `failover` prevents this.",
+    ),
+    EventReason(
+        "SlotConsumerAtRisk", W, "{resource} on {node} has a logical consumer that may have skipped changes: {cause}",
+        meaning="Either the consumer was so far ahead at a failover that it skips changes of the new primary, or it "
+        "has received those changes in a connection that hasys did not notice.",
+        advice="Compare the consumer's data with the database, and resynchronize the consumer if they differ.",
     ),
     EventReason(
         "WalRetentionEnded", W, "{resource} on {node} no longer retains WAL for a replica: {cause}",

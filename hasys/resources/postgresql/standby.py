@@ -45,6 +45,7 @@ from hasys.resources.postgresql.replication_decisions import (
 from hasys.resources.postgresql.server import find_postmasters
 from hasys.resources.postgresql.side_tasks import run_with_side_tasks
 from hasys.resources.postgresql.slots.files import remove_all_slots
+from hasys.resources.postgresql.slots.former_primary import report_wal_end
 from hasys.resources.postgresql.slots.standby import StandbySlots
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
@@ -262,9 +263,12 @@ class StandbyRole:
         preserve = partial(
             divergence_quarantine.preserve, context.quarantine_writer, self._store.record, primary, peer.name
         )
-        return await context.cluster.threads.run(
+        verdict = await context.cluster.threads.run(
             lambda: preserve(is_new=self._is_data_unmanaged(marker), rewrites=rewrites)
         )
+        if marker.note is ReplicaMarkerKind.PRIMARY:
+            await report_wal_end(context, peer, primary, marker.line, verdict)
+        return verdict
 
     def _shares_history_with_primary(
         self, control: control_data.ControlData, marker: ReplicaMarker, peer: Peer, primary: UpstreamState

@@ -25,7 +25,6 @@ from tests.support.lab.instrumented import Cluster
 
 MOVES = int(os.environ.get("HASYS_MOVES", "50"))
 FAULTS = ("switchover", "switchover", "power", "power", "cut")
-INVENTORY = "select shobj_description(oid, 'pg_authid') from pg_roles where rolname = 'hasys'"
 AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups")
 
 
@@ -105,10 +104,6 @@ def test_subscriber_misses_no_change_across_random_switchovers_and_failovers() -
             active, fault = cluster.wait_redundant("db", timeout=RECOVERY_SECONDS), rng.choice(FAULTS)
             action = rng.choice(("enable", "enable", "enable", "disable"))
             on_subscriber(f"alter subscription changes {action}")
-            if action == "enable":  # A connection in the last moment before a move causes a false warning.
-                until(
-                    lambda: '"unverified": {}' in writer.ask(INVENTORY), RECOVERY_SECONDS, "the subscriber to connect"
-                )
             writer.ask(f"create table scratch (n int); drop table scratch; comment on table t is '{number}'")
             writer.ask("vacuum pg_class, pg_attribute")
             wait_for_writes(writer)
@@ -133,5 +128,6 @@ def test_subscriber_misses_no_change_across_random_switchovers_and_failovers() -
         assert not missed
         print("\n".join(line for line in events.splitlines() if "Slot" in line))
         assert "SlotsLost" not in events
+        assert "SlotConsumerAtRisk" not in events
         assert received <= published or (DEFAULT_VERSION < NATIVE_SYNC_VERSION and "SlotConsumerAhead" in events)
         until(lambda: would_survive(cluster), RECOVERY_SECONDS, "the standby to report its copy")

@@ -21,7 +21,7 @@ class ConsumerPosition(Enum):
     IN_GAP = auto()
     """The consumer misses nothing, but may have transactions that the failover discarded."""
     AFTER_GAP = auto()
-    """The consumer may also skip transactions of the new primary."""
+    """The consumer skips transactions of the new primary, unless it has received them in an unnoticed connection."""
 
 
 def locate_consumer(slot: Slot, command: str, gap: WalGap) -> ConsumerPosition:

@@ -18,6 +18,8 @@ from hasys.resources.postgresql.sql_session import Session
 COMMENT_SQL = f"coalesce((select shobj_description(oid, 'pg_authid') from pg_roles where rolname = '{ROLE}'), '')"  # noqa: S608
 """An SQL expression for the stored inventory."""
 _COMMENT_PREFIX = "hasys slots: "
+NO_END = 2**64 - 1
+"""The end of a gap beyond which no consumer can be."""
 _SLOT_NAME = re.compile(r"[a-z0-9_]+")
 
 
@@ -28,7 +30,23 @@ class WalGap:
     fork: int
     """The end of the former primary's WAL that the promoted standby had."""
     end: int
-    """The position before which the new primary has committed nothing."""
+    """The position before which the new primary has committed nothing, or :data:`NO_END`."""
+
+    def after_report(self, fork: int, wal_end: int, *, has_commits: bool) -> WalGap | None:
+        """Return the gap that remains to be checked, or None if the consumer cannot be affected.
+
+        The former primary has reported that its WAL, which the last failover abandoned at ``fork``, ends at or before
+        ``wal_end``. ``has_commits`` is whether the abandoned WAL may contain a commit.
+        """
+        if wal_end > self.end:
+            return self
+        return WalGap(self.fork, NO_END) if has_commits or self.fork != fork else None
+
+    def followed_by(self, later: WalGap, confirmed_lsn: int) -> WalGap:
+        """Return the gap to check after another failover. ``confirmed_lsn`` is the position of the slot."""
+        if confirmed_lsn > self.fork:  # The consumer has resumed between the two failovers.
+            return later
+        return WalGap(self.fork, min(self.end, later.end))
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +88,11 @@ class SlotInventory:
     def names(self) -> list[str]:
         return [*self.physical, *self.logical, *self.invalid]
 
+    @property
+    def literal(self) -> str:
+        """The comment that stores this inventory, as an SQL string literal."""
+        return f"'{_COMMENT_PREFIX}{json.dumps(asdict(self))}'"
+
 
 async def read_inventory(session: Session) -> SlotInventory:
     """Return the stored inventory. Raise ``QueryFailed`` on failure."""
@@ -78,7 +101,15 @@ async def read_inventory(session: Session) -> SlotInventory:
 
 async def write_inventory(session: Session, inventory: SlotInventory) -> None:
     """Store the inventory on a primary. Raise ``QueryFailed`` on failure."""
-    await session.query(f"comment on role {ROLE} is '{_COMMENT_PREFIX}{json.dumps(asdict(inventory))}'")
+    await session.query(f"comment on role {ROLE} is {inventory.literal}")
+
+
+def replace_inventory_sql(old: SlotInventory, new: SlotInventory) -> str:
+    """Return the statements with which another node stores ``new`` on the primary, unless ``old`` has changed."""
+    return (
+        f"set synchronous_commit = local; do $$ begin if {COMMENT_SQL} = {old.literal} "
+        f"then comment on role {ROLE} is {new.literal}; end if; end $$; select 1"
+    )
 
 
 def _valid_names(names: Iterable[str]) -> list[str]:

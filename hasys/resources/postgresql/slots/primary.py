@@ -43,7 +43,7 @@ CHECK_SECONDS = 1.0
 CONSUMER_CHECK_SECONDS = 0.2
 """The interval while a consumer has not connected since a failover.
 
-If the group moves again before its connection is noticed, the next primary must assume that it was ahead.
+The position that the consumer requests is visible only while it is connected.
 """
 MEASURE_SECONDS = 10.0
 """The interval between measurements of the WAL disk."""
@@ -203,18 +203,17 @@ class PrimarySlots:
                 "SlotConsumerAhead",
                 msg(
                     "postgresql.slot_consumer_ahead",
-                    "the consumer of slot {name} had read beyond {position}, where the failover ended the WAL",
+                    "the consumer of slot {name} resumed beyond {position}, where a failover ended the WAL",
                     name=slot.name,
                     position=format_lsn(gap.fork),
                 ),
             )
         elif position is ConsumerPosition.AFTER_GAP:
             self._context.record_event(
-                "SlotsLost",
+                "SlotConsumerAtRisk",
                 msg(
                     "postgresql.slot_consumer_skips",
-                    "the consumer of slot {name} had read beyond {position}, where the failover ended the WAL, and may "
-                    "have skipped changes",
+                    "the consumer of slot {name} resumed far beyond {position}, where a failover ended the WAL",
                     name=slot.name,
                     position=format_lsn(gap.fork),
                 ),

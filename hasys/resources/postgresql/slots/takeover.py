@@ -24,7 +24,7 @@ from hasys.resources.postgresql.local_instance_discovery import (
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.slots import files
 from hasys.resources.postgresql.slots.inventory import SlotInventory, WalGap, read_inventory, write_inventory
-from hasys.resources.postgresql.slots.slot import MEMBER_PREFIX, NATIVE_SYNC_VERSION, SLOTS_JSON, parse_slots
+from hasys.resources.postgresql.slots.slot import MEMBER_PREFIX, NATIVE_SYNC_VERSION, SLOTS_JSON, Slot, parse_slots
 from hasys.resources.postgresql.sql_session import Session
 
 GAP_BYTES = 16 << 20
@@ -96,7 +96,7 @@ async def take_over_slots(context: ReplicaContext, timeline: int) -> None:
         if was_dropped or slot.is_invalid or not origins[name].is_in_history(timeline, forks):
             await session.query("select from pg_drop_replication_slot($1)", name)
         elif slot.is_logical:
-            logical.append(name)
+            logical.append(slot)
     segment_size = await session.query_value("select bytes_per_wal_segment from pg_control_init()")
     fork = forks[max(forks)]
     if logical and not await cluster.threads.run(_ends_with_shutdown_checkpoint, cluster, fork, segment_size):
@@ -107,9 +107,10 @@ async def take_over_slots(context: ReplicaContext, timeline: int) -> None:
     await cluster.threads.run(files.remove_markers, cluster, origins)
 
 
-def _with_gap(inventory: SlotInventory, names: list[str], gap: WalGap) -> SlotInventory:
-    """Record the gap for these slots. A consumer that has not connected since an earlier failover keeps that gap."""
-    return replace(inventory, unverified=dict.fromkeys(names, gap) | inventory.unverified)
+def _with_gap(inventory: SlotInventory, slots: list[Slot], gap: WalGap) -> SlotInventory:
+    """Record the gap for these slots, combined with any gap that remains from an earlier failover."""
+    gaps = {slot.name: inventory.unverified.get(slot.name, gap).followed_by(gap, slot.confirmed_lsn) for slot in slots}
+    return replace(inventory, unverified=inventory.unverified | gaps)
 
 
 async def _release_slots(session: Session, names: list[str]) -> None:

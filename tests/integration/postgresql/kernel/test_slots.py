@@ -6,7 +6,8 @@ import pytest
 
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.slots import member_slots, primary, standby, takeover
-from tests.integration.postgresql.kernel.environment import SKIP_REASON, BackgroundWrite, Environment
+from hasys.resources.postgresql.slots.inventory import COMMENT_SQL
+from tests.integration.postgresql.kernel.environment import SKIP_REASON, BackgroundWrite, Environment, Node
 from tests.integration.postgresql.kernel.slot_helpers import (
     configure,
     consume,
@@ -141,10 +142,16 @@ async def isolate_primary(env: Environment) -> None:
     await env.sync_standby.power_off()
 
 
+async def disable_subscription(subscriber: Node) -> None:
+    await subscriber.query("alter subscription changes disable")
+    await wait_for_query(subscriber, "select count(pid) = 0 from pg_stat_subscription")
+
+
 @pytest.mark.deep
 @pytest.mark.parametrize("is_within_gap", [True, False])
+@pytest.mark.parametrize("does_former_primary_return", [False, True])
 async def test_subscriber_that_is_ahead_of_the_promoted_standby_is_reported(
-    monkeypatch: pytest.MonkeyPatch, *, is_within_gap: bool
+    monkeypatch: pytest.MonkeyPatch, *, is_within_gap: bool, does_former_primary_return: bool
 ) -> None:
     monkeypatch.setattr(standby, "RESTART_DELAY_SECONDS", 0)
     monkeypatch.setattr(takeover, "GAP_BYTES", (4 if is_within_gap else 1) << 20)
@@ -157,16 +164,45 @@ async def test_subscriber_that_is_ahead_of_the_promoted_standby_is_reported(
             first, 1, "insert into r select $1 from pg_logical_emit_message(true, '', repeat('x', 3000000))"
         )
         await wait_for_query(subscriber, "select true from r where n = 1")
+        await disable_subscription(subscriber)
         await fail_over_with_unreplicated_commit(env)
         await second.query("insert into r values (2)")
+        if does_former_primary_return:
+            first.partitioned = False
+            await first.start_standby()
+            await env.wait_for_sync_standby(second, first)
+        await subscriber.query("alter subscription changes enable")
         await env.wait_until(lambda: bool(slot_events(second)))
         ((reason, cause),) = slot_events(second)
         if is_within_gap:
             await wait_for_query(subscriber, "select true from r where n = 2")
             assert reason == "SlotConsumerAhead"
         else:
-            assert reason == "SlotsLost"
+            assert reason == "SlotConsumerAtRisk"
             assert has_message(cause, "postgresql.slot_consumer_skips", name="changes")
+
+
+@pytest.mark.deep
+async def test_subscriber_that_resumed_unnoticed_after_a_failover_is_not_reported_as_at_risk() -> None:
+    async with start_cluster() as env, start_subscriber(env) as subscriber:
+        first, second = env.nodes
+        await wait_for_copies(second, "changes")
+        await disable_subscription(subscriber)
+        await move(env, crash=True)
+        for node in env.nodes:
+            await node.detach()
+        await subscriber.query("alter subscription changes enable")
+        await second.query("insert into r values (1)")
+        await wait_for_query(subscriber, "select true from r where n = 1")
+        await disable_subscription(subscriber)
+        await second.power_off()
+        await env.promote(first)
+        await subscriber.query("alter subscription changes enable")
+        await first.query("insert into r values (2)")
+        await wait_for_query(subscriber, "select true from r where n = 2")
+        await wait_for_query(first, f"select strpos({COMMENT_SQL}, $1) > 0", '"unverified": {}')
+        # An unreplicated commit of autovacuum is enough for SlotConsumerAhead.
+        assert {reason for node in env.nodes for reason, _ in slot_events(node)} <= {"SlotConsumerAhead"}
 
 
 @pytest.mark.deep

@@ -13,7 +13,7 @@ from hasys.resources.postgresql.slots.awaited_standbys import AwaitedStandbys
 from hasys.resources.postgresql.slots.consumer_check import ConsumerPosition, locate_consumer
 from hasys.resources.postgresql.slots.copy_plan import CopyPlan, StandbyState, plan_copies
 from hasys.resources.postgresql.slots.files import CopyOrigin
-from hasys.resources.postgresql.slots.inventory import SlotInventory, WalGap
+from hasys.resources.postgresql.slots.inventory import NO_END, SlotInventory, WalGap
 from hasys.resources.postgresql.slots.member_slots import (
     ABSENT_SYNC_SECONDS,
     ABSENT_XMIN_SECONDS,
@@ -181,6 +181,30 @@ def test_long_node_names_get_distinct_valid_slot_names() -> None:
 )
 def test_consumer_is_located_by_its_request(command: str, confirmed: int, expected: ConsumerPosition) -> None:
     assert locate_consumer(replace(LOGICAL, confirmed_lsn=confirmed), command, WalGap(0x100, 0x200)) is expected
+
+
+@pytest.mark.parametrize(
+    ("fork", "wal_end", "has_commits", "expected"),
+    [
+        (100, 200, False, None),
+        (100, 200, True, WalGap(100, NO_END)),
+        (150, 200, False, WalGap(100, NO_END)),  # The consumer may still be ahead because of an earlier failover.
+        (100, 201, False, WalGap(100, 200)),
+        (300, 300, False, WalGap(100, 200)),
+    ],
+)
+def test_former_primary_clears_only_the_risk_that_its_wal_rules_out(
+    fork: int, wal_end: int, expected: WalGap | None, *, has_commits: bool
+) -> None:
+    assert WalGap(100, 200).after_report(fork, wal_end, has_commits=has_commits) == expected
+
+
+@pytest.mark.parametrize(
+    ("end", "confirmed", "expected"),
+    [(200, 100, WalGap(100, 200)), (NO_END, 100, WalGap(100, 400)), (200, 250, WalGap(300, 400))],
+)
+def test_second_failover_hides_no_risk(end: int, confirmed: int, expected: WalGap) -> None:
+    assert WalGap(100, end).followed_by(WalGap(300, 400), confirmed) == expected
 
 
 def test_inventory_of_an_earlier_version_is_read() -> None:
