@@ -380,7 +380,7 @@ class PrimaryRole:
                     expected=new_timeline,
                 )
             )
-        await takeover.take_over_slots(context, new_timeline)
+        await takeover.take_over_slots(context, new_timeline, self._store.record.line)
         min_position = await self._sync_names.emit_wal_record()
         await update_record_with_retry(self._store, Lead(new_timeline, control.system_id, min_position))
         context.set_state(ReplicaState.PROMOTING, timeline=new_timeline, position=min_position)

@@ -75,31 +75,36 @@ async def stop_native_sync(context: ReplicaContext) -> None:
         await context.server.session.query(_TERMINATE_SYNC_WORKER)
 
 
-async def take_over_slots(context: ReplicaContext, timeline: int) -> None:
-    """Make the copies safe for their consumers. The server was promoted to ``timeline`` and still blocks commits.
+async def take_over_slots(context: ReplicaContext, timeline: int, served_timeline: int) -> None:
+    """Make the slots safe for their consumers. The server was promoted to ``timeline`` and still blocks commits.
 
-    The markers are removed last, so an interrupted promotion repeats these steps. Raise ``QueryFailed`` on failure.
+    ``served_timeline`` is the timeline of the last primary that served clients. The markers are removed last, so an
+    interrupted promotion repeats these steps. Raise ``QueryFailed`` on failure.
     """
     cluster, session = context.cluster, context.server.session
     origins = await cluster.threads.run(files.list_copies, cluster)
     origins = {name: origin for name, origin in origins.items() if not name.startswith(MEMBER_PREFIX)}
-    if not origins:
+    forks = await cluster.threads.run(_read_forks, cluster, timeline)
+    parent, fork = max(forks.items())
+    # A consumer may have read from the primary of a skipped timeline, even if this server has its own slot.
+    skips_timeline = timeline != parent + 1
+    if not origins and not skips_timeline:
         return
     inventory = await read_inventory(session)
-    forks = await cluster.threads.run(_read_forks, cluster, timeline)
     await _release_slots(session, list(origins))
     logical = []
     for name, slot in parse_slots(await session.query_value(f"select {SLOTS_JSON}::text")).items():
-        if name not in origins:
-            continue
         was_dropped = bool(inventory.timeline) and name not in (*inventory.physical, *inventory.logical)
-        if was_dropped or slot.is_invalid or not origins[name].is_in_history(timeline, forks):
+        if name in origins and (was_dropped or slot.is_invalid or not origins[name].is_in_history(timeline, forks)):
             await session.query("select from pg_drop_replication_slot($1)", name)
-        elif slot.is_logical:
+        elif slot.is_logical and (name in origins or skips_timeline):
             logical.append(slot)
     segment_size = await session.query_value("select bytes_per_wal_segment from pg_control_init()")
-    fork = forks[max(forks)]
-    if logical and not await cluster.threads.run(_ends_with_shutdown_checkpoint, cluster, fork, segment_size):
+    if logical and (
+        skips_timeline
+        or parent != served_timeline  # A shutdown checkpoint may then be that of an interrupted promotion.
+        or not await cluster.threads.run(_ends_with_shutdown_checkpoint, cluster, fork, segment_size)
+    ):
         end = await _skip_wal(session, fork + GAP_BYTES)
         # A client that bypasses the virtual IP may already have written a commit into the gap.
         gap = WalGap(fork, fork if await session.query_value(_HAS_WAITING_COMMITS_QUERY) else end)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import anyio
 import pytest
 
 from hasys.resources.postgresql.interfaces import ReplicaState
@@ -203,6 +204,57 @@ async def test_subscriber_that_resumed_unnoticed_after_a_failover_is_not_reporte
         await wait_for_query(first, f"select strpos({COMMENT_SQL}, $1) > 0", '"unverified": {}')
         # An unreplicated commit of autovacuum is enough for SlotConsumerAhead.
         assert {reason for node in env.nodes for reason, _ in slot_events(node)} <= {"SlotConsumerAhead"}
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("is_standby", [False, True])
+async def test_subscriber_misses_nothing_when_a_forced_failover_abandons_a_timeline(*, is_standby: bool) -> None:
+    """The promoted replica is the former primary with its own slot, or a standby whose WAL ends with a shutdown."""
+    async with start_cluster(3) as env, start_subscriber(env) as subscriber:
+        first, second, third = env.primary, env.sync_standby, env.async_standby
+        for node in (second, third):
+            await wait_for_copies(node, "changes")
+        await first.stop()
+        await third.stop()
+        await env.promote(second)
+        await second.query("insert into r select 1 from pg_logical_emit_message(true, '', repeat('x', 3000000))")
+        await wait_for_query(subscriber, "select true from r where n = 1")
+        await second.power_off()
+        successor = third if is_standby else first
+        env.store.record = env.store.record.force_primary(successor.name)
+        await env.promote(successor)
+        await successor.query("insert into r values (2)")
+        await wait_for_query(subscriber, "select true from r where n = 2")
+        await env.wait_until(lambda: bool(slot_events(successor)))
+        assert [reason for reason, _ in slot_events(successor)] == ["SlotConsumerAhead"]
+
+
+@pytest.mark.deep
+async def test_subscriber_misses_nothing_when_a_promotion_is_stopped_and_repeated(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The WAL then ends with a shutdown checkpoint, which is not that of the former primary."""
+    monkeypatch.setattr(standby, "RESTART_DELAY_SECONDS", 0)
+    async with start_cluster() as env, start_subscriber(env) as subscriber:
+        first, second = env.nodes
+        await wait_for_query(second, HAS_SLOT, "changes")
+        await env.wait_for_sync_standby(first, second)
+        await isolate_primary(env)
+        BackgroundWrite(
+            first, 1, "insert into r select $1 from pg_logical_emit_message(true, '', repeat('x', 3000000))"
+        )
+        await wait_for_query(subscriber, "select true from r where n = 1")
+        await disable_subscription(subscriber)
+        await first.power_off()
+        with monkeypatch.context() as patch:
+            patch.setattr(takeover, "take_over_slots", lambda *_: anyio.sleep_forever())
+            await second.start_primary()
+            await wait_for_query(second, "select not pg_is_in_recovery()")
+            await second.stop()
+        await env.promote(second)
+        await second.query("insert into r values (2)")
+        await subscriber.query("alter subscription changes enable")
+        await wait_for_query(subscriber, "select true from r where n = 2")
 
 
 @pytest.mark.deep
