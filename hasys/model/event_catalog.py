@@ -736,8 +736,8 @@ _REASONS = (
         "CertificateEnds", W, "the certificate of {node} expires {cause}",
         meaning="Recorded 60, 30, 14, 7, 3, 2 and 1 days before the expiry. The other members reject a member whose "
         "certificate has expired, and all certificates from `hasys init` expire on the same day.",
-        advice="Run `hasys cert renew FOLDER --ca DIR` on the machine with the CA key, and copy the files to the node. "
-        "No restart is needed.",
+        advice="Run `hasys cert renew DIRECTORY --ca DIR` on the machine with the CA key, and copy the files to the "
+        "node. No restart is needed.",
     ),
     EventReason(
         "CertificateRenewed", N, "the certificate of {node} was renewed and is valid until {cause}",

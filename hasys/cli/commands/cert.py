@@ -52,7 +52,7 @@ def cert() -> None:
 
 
 @cert.command(short_help="Show the owner and expiry date of certificates.")
-@click.argument("paths", nargs=-1, type=click.Path(path_type=Path), metavar="[FOLDER|FILE]...")
+@click.argument("paths", nargs=-1, type=click.Path(path_type=Path), metavar="[DIRECTORY|FILE]...")
 @output_option("table", "json")
 @context_option
 def show(paths: Sequence[Path], output: str) -> None:
@@ -76,17 +76,17 @@ def show(paths: Sequence[Path], output: str) -> None:
         raise Refused(
             msg(
                 "cli_cert.expired",
-                "expired: {names}; renew with 'hasys cert renew FOLDER --ca DIR'",
+                "expired: {names}; renew with 'hasys cert renew DIRECTORY --ca DIR'",
                 names=", ".join(expired),
             )
         )
 
 
 @cert.command(short_help="Renew certificates for two years, with new keys.")
-@click.argument("folders", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="FOLDER...")
+@click.argument("folders", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="DIRECTORY...")
 @_CA_OPTION
 def renew(folders: Sequence[Path], ca: Path) -> None:
-    """Renew the node or client certificate in each FOLDER.
+    """Renew the node or client certificate in each DIRECTORY.
 
     The new certificate has a new key and is valid for two years. Running processes use it for their next connections,
     so no restart is needed.
@@ -220,7 +220,7 @@ def keep(path: Path) -> None:
     "--out",
     required=True,
     type=click.Path(path_type=Path),
-    metavar="FOLDER",
+    metavar="DIR",
     help="Directory to create for the certificate and client settings.",
 )
 @context_option

@@ -43,7 +43,7 @@ MANAGER_NAME = ObjectNameParam("Manager")
 @click.option(
     "--ca",
     type=click.Path(path_type=Path),
-    metavar="FOLDER",
+    metavar="DIR",
     help="The CA directory that 'hasys init' created. Default: 'ca' next to the client settings.",
 )
 @JOIN_PORT_OPTION
@@ -63,7 +63,7 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
         raise ConfigRefused(
             msg(
                 "cli_manager.no_ca_key",
-                "{path} not found; run this command on a server that has the CA key, or specify --ca FOLDER",
+                "{path} not found; run this command on a server that has the CA key, or specify --ca DIR",
                 path=ca / "ca.key",
             )
         )
@@ -179,7 +179,7 @@ def revoke(name: str) -> None:
 @click.option(
     "--out",
     type=click.Path(path_type=Path),
-    metavar="FOLDER",
+    metavar="DIR",
     help="Directory to create for the settings and keys.  [default: in the data directory of this user's manager]",
 )
 def join(token: str | None, out: Path | None) -> None:

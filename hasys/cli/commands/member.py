@@ -47,7 +47,7 @@ _ROLES = ("Voter", "Witness", "Observer")
 _CA_OPTION = click.option(
     "--ca",
     type=click.Path(path_type=Path),
-    metavar="FOLDER",
+    metavar="DIR",
     help="The CA directory that 'hasys init' created. Default: 'ca' next to the client settings.",
 )
 _ADDRESS_OPTION = click.option(

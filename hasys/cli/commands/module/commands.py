@@ -98,7 +98,7 @@ def show(name: str) -> None:
 
 
 @module.command()
-@click.argument("name", metavar="MODULE|FOLDER|FILE", shell_complete=_complete_module_name)
+@click.argument("name", metavar="MODULE|DIRECTORY|FILE", shell_complete=_complete_module_name)
 @click.option(
     "--set",
     "settings",
@@ -164,7 +164,7 @@ def install(
     "--from",
     "name",
     default="",
-    metavar="FOLDER|FILE",
+    metavar="DIRECTORY|FILE",
     help="Directory or file of the module, if it is not included with hasys.",
 )
 @click.option(
@@ -209,7 +209,7 @@ def upgrade(
 
 
 @module.command("new")
-@click.argument("folder", type=click.Path(path_type=Path))
+@click.argument("folder", type=click.Path(path_type=Path), metavar="DIRECTORY")
 def new_module(folder: Path) -> None:
     """Create an example module as a starting point for your own."""
     if folder.exists():
@@ -230,7 +230,7 @@ def new_module(folder: Path) -> None:
 
 
 @module.command()
-@click.argument("name", metavar="MODULE|FOLDER", shell_complete=_complete_module_name)
+@click.argument("name", metavar="MODULE|DIRECTORY", shell_complete=_complete_module_name)
 @click.option(
     "--set",
     "settings",
@@ -270,7 +270,7 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
 
 
 @module.command()
-@click.argument("folder", type=click.Path(path_type=Path, exists=True, file_okay=False))
+@click.argument("folder", type=click.Path(path_type=Path, exists=True, file_okay=False), metavar="DIRECTORY")
 @click.option(
     "--out", type=click.Path(path_type=Path), metavar="FILE", help="File to write. Default: NAME-VERSION.hasys."
 )

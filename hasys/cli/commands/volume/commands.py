@@ -95,7 +95,7 @@ def volume() -> None:
     metavar="GROUP",
     help="Group that mounts the volume. It is created if it does not exist.",
 )
-@click.option("--mount", required=True, metavar="FOLDER", help="Mount point on the node that runs the group.")
+@click.option("--mount", required=True, metavar="DIR", help="Mount point on the node that runs the group.")
 @click.option(
     "--disk",
     "disks",
@@ -214,7 +214,7 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
     "--aside",
     default=DEFAULT_BACKUP_DIR,
     show_default=True,
-    metavar="FOLDER",
+    metavar="DIR",
     help="Directory on the victim node in which to save the image.",
 )
 @context_option
