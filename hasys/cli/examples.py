@@ -92,29 +92,7 @@ EXAMPLES: dict[str, list[str]] = {
     "what-if": ["hasys what-if", "hasys what-if n1 --interface eth0"],
     "drill": ["hasys drill web --on n2", "hasys drill db --from-backup"],
     "run": ["hasys run n2 -- df -h /srv"],
-    "postgresql backup disable": ["hasys postgresql backup disable db"],
-    "postgresql backup list": ["hasys postgresql backup list db", "hasys postgresql backup list db -o json"],
-    "postgresql backup run": ["hasys postgresql backup run db", "hasys postgresql backup run db --type full"],
-    "postgresql backup setup": [
-        "hasys postgresql backup setup db --repository /mnt/backup",
-        "hasys postgresql backup setup db --stanza main",
-        "hasys postgresql backup setup db --start-at 03:30 --keep-full 4",
-    ],
-    "postgresql pooler": [
-        "hasys postgresql pooler db --address 192.0.2.122/24",
-        "hasys postgresql pooler db --set default_pool_size=40 --pause-timeout 10s",
-        "hasys postgresql pooler db --remove",
-    ],
-    "postgresql slots": ["hasys postgresql slots db", "hasys postgresql slots db -o json"],
-    "postgresql restore": [
-        "hasys postgresql restore db --time '2030-01-31 14:05:30'",
-        "hasys postgresql restore db --latest --dry-run",
-    ],
     "postgresql status": ["hasys postgresql status db", "hasys postgresql status -o json"],
-    "postgresql replication": [
-        "hasys postgresql replication db --mode quorum",
-        "hasys postgresql replication db --mode asynchronous --max-lag 30s",
-    ],
     "postgresql config show": ["hasys postgresql config show db", "hasys postgresql config show db --overrides"],
     "postgresql config set": [
         "hasys postgresql config set db work_mem=64MB max_connections=300",
@@ -124,9 +102,32 @@ EXAMPLES: dict[str, list[str]] = {
     "postgresql config share": ["hasys postgresql config share db"],
     "postgresql reload": ["hasys postgresql reload db"],
     "postgresql restart": ["hasys postgresql restart db", "hasys postgresql restart db --node n2 --force"],
+    "postgresql replication": [
+        "hasys postgresql replication db --mode quorum",
+        "hasys postgresql replication db --mode asynchronous --max-lag 30s",
+    ],
+    "postgresql slots": ["hasys postgresql slots db", "hasys postgresql slots db -o json"],
+    "postgresql pooler": [
+        "hasys postgresql pooler db --address 192.0.2.122/24",
+        "hasys postgresql pooler db --set default_pool_size=40 --pause-timeout 10s",
+        "hasys postgresql pooler db --remove",
+    ],
+    "postgresql backup setup": [
+        "hasys postgresql backup setup db --repository /mnt/backup",
+        "hasys postgresql backup setup db --stanza main",
+        "hasys postgresql backup setup db --start-at 03:30 --keep-full 4",
+    ],
+    "postgresql backup run": ["hasys postgresql backup run db", "hasys postgresql backup run db --type full"],
+    "postgresql backup list": ["hasys postgresql backup list db", "hasys postgresql backup list db -o json"],
+    "postgresql backup disable": ["hasys postgresql backup disable db"],
+    "postgresql restore": [
+        "hasys postgresql restore db --time '2030-01-31 14:05:30'",
+        "hasys postgresql restore db --latest --dry-run",
+    ],
     "postgresql upgrade": [
         "hasys postgresql upgrade db --to 17 --rehearse",
         "hasys postgresql upgrade db --to 17",
+        "hasys postgresql upgrade db --rollback",
         "hasys postgresql upgrade db --finish",
     ],
     "directory status": ["hasys directory status"],

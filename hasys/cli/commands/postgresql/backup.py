@@ -22,15 +22,16 @@ from hasys.workflows import postgresql_backup as workflow
 _DURATIONS = ("full_every", "differential_every", "archive_timeout")
 
 
-@click.group()
+@click.group(short_help="Archive the WAL and take backups with pgBackRest.")
 def backup() -> None:
     """Archive the WAL of a database and back it up with pgBackRest."""
 
 
-@backup.command()
+@backup.command(short_help="Turn on WAL archiving and backups, or change their settings.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--repository", metavar="DIRECTORY",
-              help="A directory that all nodes share. Default: the repository in the configuration file.")  # fmt: skip
+              help="A directory that all nodes share and that the user postgres owns. "
+              "Default: the repository in the configuration file.")  # fmt: skip
 @click.option("--config", metavar="FILE",
               help="The configuration file of pgBackRest. Default: its own, or none with --repository.")  # fmt: skip
 @click.option("--stanza", metavar="NAME", help="The name of the database in the repository. Default: the group's name.")
@@ -53,7 +54,7 @@ def setup(name: str, replace_archive_command: bool, force: bool, **settings: Any
     """Turn on WAL archiving and scheduled backups, or change their settings (administrators only).
 
     The command first checks that every node can use the repository. Settings that you omit keep their values. It
-    restarts nothing: if archive_mode is off, run 'hasys postgresql restart' afterwards.
+    restarts nothing: if archive_mode is off, run 'hasys postgresql restart' afterward.
     """
 
     def change(spec: pb.PostgreSQLBackup) -> None:
@@ -128,7 +129,7 @@ def run(name: str, backup_type: str, timeout: float) -> None:
     echo(msg("cli_postgresql_backup.completed", "backup {label} is complete", label=label))
 
 
-@backup.command("list")
+@backup.command("list", short_help="List the backups, and show when the next one is due.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @output_option("table", "json")
 @context_option
@@ -141,7 +142,7 @@ def list_backups(name: str, output: str) -> None:
         print_renderables(render_backups(status))
 
 
-@backup.command()
+@backup.command(short_help="Turn off WAL archiving and scheduled backups.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @context_option

@@ -22,12 +22,12 @@ from hasys.workflows.postgresql_settings import Servers, change_settings, list_s
 _node_option = click.option("--node", type=NODE, default="", help="Change the value of this server only.")
 
 
-@click.group()
+@click.group(short_help="Show and change the parameters of all servers.")
 def config() -> None:
     """Show and change the parameters of all servers of a database (administrators only)."""
 
 
-@config.command()
+@config.command(short_help="Show the parameters, their sources and pending restarts.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--node", type=NODE, default="", help="The server to show. Default: the primary.")
 @click.option("--overrides", is_flag=True, help="Show only the parameters that hasys overrides, and why.")
@@ -115,7 +115,7 @@ def set_values(name: str, assignments: Sequence[str], node: str) -> None:
     _change(name, changes, node)
 
 
-@config.command()
+@config.command(short_help="Undo 'config set' or ALTER SYSTEM for parameters.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @click.argument("parameters", nargs=-1, required=True, metavar="NAME...")
 @_node_option
@@ -138,7 +138,7 @@ def _change(name: str, changes: Mapping[str, str | None], node: str) -> None:
     run_with_client(change)
 
 
-@config.command()
+@config.command(short_help="Make the standbys follow the primary's configuration.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--off", is_flag=True, help="Stop sharing. Each server keeps the files that it has.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")

@@ -33,7 +33,7 @@ REMOVE_TIMEOUT_SECONDS = 120.0
 """The time to wait until a removed pooler has stopped."""
 
 
-@click.command()
+@click.command(short_help="Keep clients connected during a move, with PgBouncer.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--address", metavar="ADDRESS/PREFIX", help="An unused address for the clients of a new pooler.")
 @click.option("--port", type=int, metavar="PORT", help="The port for clients. Default: 6432.")

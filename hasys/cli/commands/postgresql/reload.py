@@ -11,7 +11,7 @@ from hasys.cli.output_translation import echo
 from hasys.workflows.postgresql_settings import Servers, reload_servers
 
 
-@click.command()
+@click.command(short_help="Check and reload the configuration files.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--node", type=NODE, default="", help="Reload this server only.")
 @context_option

@@ -13,7 +13,7 @@ from hasys.workflows.postgresql_restart import restart_pending
 from hasys.workflows.postgresql_settings import Servers
 
 
-@click.command()
+@click.command(short_help="Apply pending restarts, one server at a time.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--node", type=NODE, default="", help="Restart this server only.")
 @click.option("--force", is_flag=True, help="Restart even if no parameter needs it.")

@@ -27,7 +27,7 @@ from hasys.workflows.postgresql_restore import Restore, cancel_restores, choose_
 _LSN = re.compile(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}")
 
 
-@click.command()
+@click.command(short_help="Restore a backup to a point in time.")
 @click.argument("group", type=DATABASE)
 @click.option("--time", type=TimeParam(future=False), metavar="TIME",
               help="Restore the commits up to this time, such as '2030-01-31 14:05:30', 14:05 or 10m.")  # fmt: skip

@@ -17,7 +17,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.workflows.postgresql_lookup import database_not_found_message, find_database
 
 
-@click.command()
+@click.command(short_help="Show whether each replication slot survives a failover.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @output_option("table", "json")
 @context_option

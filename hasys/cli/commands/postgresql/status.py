@@ -16,7 +16,7 @@ from hasys.model.errors import NotFound, Refused
 from hasys.workflows.postgresql_lookup import database_not_found_message
 
 
-@click.command()
+@click.command(short_help="Show the replicas, their lag and the WAL archive.")
 @click.argument("name", type=DATABASE, default="", metavar="[GROUP]")
 @output_option("table", "json")
 @context_option

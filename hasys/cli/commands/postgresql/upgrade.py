@@ -17,7 +17,7 @@ from hasys.workflows import postgresql_upgrade as workflow
 from hasys.workflows.postgresql_upgrade import Target
 
 
-@click.command()
+@click.command(short_help="Upgrade to a newer major version, or roll back.")
 @click.argument("name", type=DATABASE, metavar="GROUP")
 @click.option("--to", "version", type=click.IntRange(14, 99), metavar="VERSION", help="The new major version.")
 @click.option("--rehearse", is_flag=True, help="Only check the nodes and upgrade a temporary copy.")
