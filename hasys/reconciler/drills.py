@@ -412,7 +412,7 @@ def _find_databases_with_backups(drill: Drill) -> list[pb.PostgreSQL]:
         raise Refused(
             msg(
                 "agent.drill_no_backups",
-                "{names} has no PostgreSQL database with backups; see 'hasys docs postgresql-restore'",
+                "{names} has no PostgreSQL database with backups; see 'hasys docs postgresql-backup'",
                 names=", ".join(drill.groups),
             )
         )

@@ -75,7 +75,7 @@ async def set_up_backups(
                 raise Refused(
                     msg(
                         "postgresql_backup.standby_check_failed",
-                        "{error}; correct this, or add --force to continue although {node} cannot archive",
+                        "{error}; --force continues although {node} cannot archive",
                         error=e,
                         node=replica.node,
                     )

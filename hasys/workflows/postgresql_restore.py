@@ -155,7 +155,7 @@ def choose_node(database: Database, reachable: set[str], requested: str, *, acce
         raise Refused(
             msg(
                 "postgresql_restore.not_configured",
-                "{group} has no backup repository; see 'hasys docs postgresql-restore'",
+                "{group} has no backup repository; add one with 'hasys postgresql backup setup {group}'",
                 group=group.metadata.name,
             )
         )

@@ -14,7 +14,7 @@ from hasys.api.schema.json_output import (
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.output.database_config import describe_configuration_problems
-from hasys.cli.output.database_status import summarize_database
+from hasys.cli.output.database_status import database_argument, summarize_database
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
 from hasys.cli.output.printing import (
     TimeFormatter,
@@ -237,7 +237,7 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
     for i, resource in enumerate(group.resources):
         branch = "└" if i == last else "├"
         state, node = displayed_state_and_node(resource.state, resource.node, get_prose(resource, "message"))
-        problems = list(describe_configuration_problems(resource.database))
+        problems = list(describe_configuration_problems(database_argument(group, resource), resource.database))
         facts = (get_prose(resource, "message"), *summarize_database(resource.database), *problems)
         yield [
             Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(state),

@@ -9,7 +9,7 @@ from hasys.model.coded_messages import msg
 from hasys.v1 import api_pb2 as api
 
 
-def describe_configuration(database: api.DatabaseView) -> Iterator[str]:
+def describe_configuration(name: str, database: api.DatabaseView) -> Iterator[str]:
     """Say whether the servers have the same configuration, followed by everything that needs attention."""
     reports = {r.node: r.details.config for r in database.replicas if r.details.HasField("config")}
     if (primary := reports.get(database.primary)) is not None:
@@ -24,11 +24,11 @@ def describe_configuration(database: api.DatabaseView) -> Iterator[str]:
             )
         else:
             yield msg("database_config.shared", "Configuration: shared")
-    yield from describe_configuration_problems(database)
+    yield from describe_configuration_problems(name, database)
 
 
-def describe_configuration_problems(database: api.DatabaseView) -> Iterator[str]:
-    """Yield the errors, pending restarts and warnings. A line names all nodes to which it applies."""
+def describe_configuration_problems(name: str, database: api.DatabaseView) -> Iterator[str]:
+    """Yield the errors, pending restarts and warnings of the database ``name``. A line names all affected nodes."""
     errors: dict[str, list[str]] = {}
     pending: dict[str, list[str]] = {}
     warnings: dict[str, list[str]] = {}
@@ -47,7 +47,8 @@ def describe_configuration_problems(database: api.DatabaseView) -> Iterator[str]
     for text, nodes in pending.items():
         yield msg(
             "database_config.pending",
-            "Pending restart on {nodes}: {names}; apply it with 'hasys postgresql restart'",
+            "Pending restart on {nodes}: {names}; apply it with 'hasys postgresql restart {name}'",
+            name=name,
             nodes=", ".join(nodes),
             names=text,
         )

@@ -44,12 +44,13 @@ def slot_json(survival: SlotSurvival) -> dict[str, Any]:
     }
 
 
-def describe_slots(database: api.DatabaseView) -> Iterator[str]:
+def describe_slots(name: str, database: api.DatabaseView) -> Iterator[str]:
     """Say how many of the user's slots would survive a failover, if there are any."""
     if results := [survival.survives for survival in slot_survival(database) if survival.survives is not None]:
         yield msg(
             "database_status.slots",
-            "Replication slots: {count} of {total} would survive a failover; see 'hasys postgresql slots'",
+            "Replication slots: {count} of {total} would survive a failover; see 'hasys postgresql slots {name}'",
+            name=name,
             count=sum(results),
             total=len(results),
         )

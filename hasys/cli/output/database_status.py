@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from rich.console import RenderableType
 from rich.text import Text
@@ -23,15 +23,30 @@ from hasys.v1 import objects_pb2 as pb
 COLUMNS = ("NODE", "STATE", "CAN TAKE OVER", "TIMELINE", "LAG", "REPLAY LAG", "VERSION", "MESSAGE")
 
 
-def render_database(group: str, resource: api.ResourceView) -> list[RenderableType]:
+def render_database(group: api.GroupView, resource: api.ResourceView) -> list[RenderableType]:
     """Return the heading, the table of replicas and the summary lines of one database."""
-    database = resource.database
-    heading = msg("database_status.heading", "PostgreSQL {group}/{name}", group=group, name=resource.name)
+    database, name = resource.database, database_argument(group, resource)
+    heading = msg("database_status.heading", "PostgreSQL {group}/{name}", group=group.name, name=resource.name)
+    lines = (
+        *_describe_replication(database),
+        *_describe_archive(database),
+        *describe_backups(database),
+        *describe_configuration(name, database),
+        *describe_slots(name, database),
+        *describe_restores(database),
+        *_describe_upgrade(name, database),
+    )
     return [
         Text(translate(heading), style="bold"),
         make_table(COLUMNS, map(_replica_row, database.replicas)),
-        *(Text(translate(line)) for describe in _SUMMARIES for line in describe(database)),
+        *(Text(translate(line)) for line in lines),
     ]
+
+
+def database_argument(group: api.GroupView, resource: api.ResourceView) -> str:
+    """Return the shortest name by which a ``hasys postgresql`` command finds a database."""
+    is_only = sum(other.kind == "PostgreSQL" for other in group.resources) == 1
+    return group.name if is_only else f"{group.name}/{resource.name}"
 
 
 def summarize_database(database: api.DatabaseView) -> list[str]:
@@ -113,22 +128,11 @@ def _describe_archive(database: api.DatabaseView) -> Iterator[str]:
             )
 
 
-def _describe_upgrade(database: api.DatabaseView) -> Iterator[str]:
+def _describe_upgrade(name: str, database: api.DatabaseView) -> Iterator[str]:
     if database.previous_cluster:
         yield msg(
             "database_status.upgrade_open",
-            "Major upgrade: {old} is kept for a rollback until 'hasys postgresql upgrade GROUP --finish'",
+            "Major upgrade: {old} is kept for a rollback until 'hasys postgresql upgrade {name} --finish'",
+            name=name,
             old=database.previous_cluster,
         )
-
-
-_SUMMARIES: Sequence[Callable[[api.DatabaseView], Iterator[str]]] = (
-    _describe_replication,
-    _describe_archive,
-    describe_backups,
-    describe_configuration,
-    describe_slots,
-    describe_restores,
-    _describe_upgrade,
-)  # fmt: skip
-"""The functions that yield the lines below the table."""

@@ -40,5 +40,6 @@ def test_row_of_a_slot(standbys: list[tuple[bool, str | None]], expected: tuple[
 
 
 def test_summary_leaves_out_the_slots_of_hasys() -> None:
-    assert list(describe_slots(database((True, "")))) == [english("database_status.slots", count=1, total=1)]
-    assert list(describe_slots(api.DatabaseView())) == []
+    expected = english("database_status.slots", name="db", count=1, total=1)
+    assert list(describe_slots("db", database((True, "")))) == [expected]
+    assert list(describe_slots("db", api.DatabaseView())) == []

@@ -55,7 +55,7 @@ def show(name: str, node: str, overrides: bool, output: str) -> None:
     else:
         shown = [s for s in settings if s.value or s.source is not SettingSource.HASYS]  # Most overrides are empty.
         print_table(("NAME", "SOURCE", "VALUE"), [(Text(s.name), Text(s.source.value), _value_cell(s)) for s in shown])
-        for line in describe_configuration(servers.view):
+        for line in describe_configuration(name, servers.view):
             print_message(line)
 
 

@@ -27,7 +27,7 @@ def status(name: str, output: str) -> None:
     """
     group_name, _, resource_name = name.partition("/")
     databases = [
-        (group.name, resource)
+        (group, resource)
         for group in run_with_client(lambda cluster: cluster.status()).groups
         for resource in group.resources
         if resource.kind == "PostgreSQL" and group_name in ("", group.name) and resource_name in ("", resource.name)
@@ -38,7 +38,9 @@ def status(name: str, output: str) -> None:
         feature = msg("feature.postgresql_status", "the status of PostgreSQL replicas")
         raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.POSTGRESQL_OPERATIONS))
     if output == "json":
-        print_json([{"group": group, "name": view.name, **database_json(view.database)} for group, view in databases])
+        print_json(
+            [{"group": group.name, "name": view.name, **database_json(view.database)} for group, view in databases]
+        )
     elif not databases:
         print_message(
             msg("cli_postgresql.none", "no replicated PostgreSQL databases; create one with 'hasys protect postgresql'")
