@@ -36,6 +36,8 @@ class UnprotectPlan:
     addresses: Sequence[str] = ()
     abandoned: Sequence[Ref] = ()
     """The programs and shares that have no systemd unit, and that therefore stay stopped."""
+    has_backups: bool = False
+    """Whether hasys archives the WAL of a database in the group."""
 
 
 async def plan_unprotect(cluster: Client, name: str) -> UnprotectPlan:
@@ -163,6 +165,7 @@ def describe_group(group: pb.Group, objects: Sequence[pb.Object]) -> UnprotectPl
             for obj in resources
             if obj.WhichOneof("kind") in ("application", "database", "share", "load_balancer")
         ],
+        has_backups=any(obj.postgresql.spec.HasField("backup") for obj in resources),
     )
 
 

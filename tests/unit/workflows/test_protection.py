@@ -109,6 +109,12 @@ def test_units_are_handed_back_in_start_order_and_programs_are_named() -> None:
     assert [ref.name for ref in plan.abandoned] == ["c"]
 
 
+@pytest.mark.parametrize(("spec", "expected"), [({}, False), ({"backup": {"stanza": "db"}}, True)])
+def test_plan_says_whether_backups_end(spec: dict[str, object], expected: bool) -> None:
+    database = pb.Object(postgresql={"metadata": {"name": "server"}, "spec": {"cluster": "15/main", **spec}})
+    assert describe_group(group(), [database]).has_backups is expected
+
+
 @pytest.mark.parametrize(
     ("disk", "commands"),
     [

@@ -167,7 +167,8 @@ def _prepare(job: Restore) -> RecoveryResult:
 def _confirm(job: Restore) -> None:
     question = msg(
         "cli_restore_database.confirm",
-        "Stop {group} and replace its database? The present data goes to the quarantine.",
+        "Stop {group} and replace its database? The present data goes to the quarantine, and any logical replication "
+        "slots are lost.",
         group=job.group,
     )
     try:

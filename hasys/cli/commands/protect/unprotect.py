@@ -90,6 +90,13 @@ def _print_plan(plan: UnprotectPlan) -> None:
                 "Only your own listen_addresses and pg_hba.conf rules will apply. Check that they admit your clients.",
             )
         )
+    if plan.has_backups:
+        warn(
+            msg(
+                "unprotect.plan_backups",
+                "hasys will stop archiving the WAL and taking backups; the repository is kept",
+            )
+        )
     if plan.abandoned:
         warn(
             msg(
