@@ -25,6 +25,16 @@ DEFAULT_TIMEOUT_SECONDS = 600.0
 POLL_SECONDS = 0.2
 
 
+async def primary_to_restart(cluster: Client, name: str, node: str, *, force: bool) -> str:
+    """Return the node of the primary if :func:`restart_pending` would restart that server, and otherwise ""."""
+    servers = await Servers.find(cluster, name)
+    if servers.primary not in servers.select(node):
+        return ""
+    is_reported = any(r.details.config.pending_restart for r in servers.view.replicas if r.node == servers.primary)
+    # A file that was edited causes a pending restart only when the server reloads it.
+    return servers.primary if force or is_reported or (await servers.reload(servers.primary)).names else ""
+
+
 async def restart_pending(
     cluster: Client,
     name: str,

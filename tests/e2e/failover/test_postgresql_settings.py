@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from hasys.lab import database
+from hasys.lab.cluster import CommandFailed
 from hasys.lab.shell import until
 from tests.support.lab.environment import VIP
 from tests.support.lab.instrumented import Cluster, Lab
@@ -48,11 +49,14 @@ def test_one_limit_is_lowered_and_another_raised_and_both_survive_a_failover(lab
     expected = {node: ["max_connections", "max_worker_processes"] for node in cluster.nodes}
     until(lambda: pending_restarts(cluster) == expected, 30, "the pending restarts to be reported")
     assert "max_connections" in cluster.hasys("status", "db")
+    with pytest.raises(CommandFailed, match="not confirmed"):
+        cluster.hasys("postgresql", "restart", "db", feed="n\n", timeout=90)
 
     lines = cluster.hasys("postgresql", "restart", "db", "--yes", timeout=180).splitlines()
     assert [line.split()[-1] for line in lines[:3]] == ["n2", "n1", "n2"]
     assert rows.ask(SHOW).strip() == "60|12|64MB"
     until(lambda: not any(pending_restarts(cluster).values()), 30, "no restart to be pending")
+    assert "no restart is pending" in cluster.hasys("postgresql", "restart", "db", feed="n\n", timeout=90)
     assert "ResourceRestarted" not in cluster.hasys("events", "db")
 
     cluster.wait_redundant("db", timeout=90)

@@ -9,8 +9,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
-from hasys.workflows.postgresql_restart import restart_pending
-from hasys.workflows.postgresql_settings import Servers
+from hasys.workflows.postgresql_restart import primary_to_restart, restart_pending
 
 
 @click.command(short_help="Apply pending restarts, one server at a time.")
@@ -28,12 +27,11 @@ def restart(name: str, node: str, force: bool, yes: bool, timeout: float) -> Non
     was lowered, the standbys follow the primary. The command stops at the first server that does not start. After an
     interruption, run it again.
     """
-    servers = run_with_client(lambda cluster: Servers.find(cluster, name))
-    if servers.primary in servers.select(node) and not yes:
+    if not yes and (primary := run_with_client(lambda cluster: primary_to_restart(cluster, name, node, force=force))):
         question = msg(
             "cli_postgresql.confirm_restart",
-            "A restart of the primary on {node} ends all client sessions. Continue?",
-            node=servers.primary,
+            "A restart of the primary on {node} closes all connections to it. Continue?",
+            node=primary,
         )
         click.confirm(translate(question, err=True), abort=True, err=True)
     nodes = run_with_client(
