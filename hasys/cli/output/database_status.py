@@ -73,7 +73,7 @@ def _replica_row(replica: api.DatabaseReplicaView) -> Sequence[str]:
     return (
         replica.node,
         replica.state,
-        "yes" if replica.can_take_over else "no",
+        "-" if replica.state == "Primary" else "yes" if replica.can_take_over else "no",
         str(replica.details.timeline or "-"),
         _format_lag(replica.lag) if has_lag else "-",
         format_bytes(replica.lag.replay_bytes) if has_lag else "-",
