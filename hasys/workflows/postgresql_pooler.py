@@ -26,7 +26,11 @@ CHECK_TIMEOUT_SECONDS = 10
 START_TIMEOUT_SECONDS = 60.0
 """The time to wait for the pooler. It includes the interval at which the primary updates pg_hba.conf."""
 _NOT_INSTALLED_STATUS = 127
-_CHECK_SCRIPT = 'file=$(mktemp) && printf %s "$1" >"$file" && pgbouncer "$file"; status=$?; rm -f "$file"; exit $status'
+_CHECK_SCRIPT = (
+    'file=$(mktemp) && printf %s "$1" >"$file" && pgbouncer "$file"; status=$?; rm -f "$file"; '
+    "[ $status -eq 1 ] || exit $status"
+)
+"""Runs PgBouncer with a check file. Its status 1 is expected even for valid settings, and must not raise a warning."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -229,6 +229,7 @@ def test_settings_change_without_disconnecting_and_wrong_ones_are_refused(pooled
     output = pooled.cluster.hasys(*command, "--set", "stats_users=app", "-o", "json", timeout=TIMEOUT_SECONDS)
 
     assert json.loads(output)["settings"] == {"stats_users": "app"}
+    assert not [event for event in pooled.events("OperationFailed") if "hasys-check" in json.dumps(event)]
     until(lambda: _is_console_open(pooled), TIMEOUT_SECONDS, "the setting to apply")
     assert session.query("select 1") == "1"
 
