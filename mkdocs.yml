@@ -75,15 +75,15 @@ nav:
       - Protect services and data:
           - guides/protect-a-service.md
           - guides/postgresql.md
-          - guides/postgresql-replication.md
-          - guides/postgresql-backup.md
           - guides/postgresql-configuration.md
-          - guides/postgresql-pooler.md
+          - guides/postgresql-replication.md
           - guides/postgresql-slots.md
+          - guides/postgresql-pooler.md
+          - guides/postgresql-backup.md
           - guides/postgresql-restore.md
+          - guides/postgresql-upgrade.md
           - guides/postgresql-layouts.md
           - guides/postgresql-two-nodes.md
-          - guides/postgresql-upgrade.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md
