@@ -17,6 +17,11 @@ MIN_FREE_BYTES = 1 << 25
 """The free space below which a server soon fails: two WAL segments."""
 CLONE_HEADROOM_BYTES = 1 << 26
 """The minimum space that must remain free after a clone."""
+SERVER_DIRECTORIES = (
+    "base|global|pg_(commit_ts|dynshmem|logical|multixact|notify|replslot|serial|snapshots|stat|stat_tmp|subtrans"
+    "|tblspc|twophase|wal|xact)"
+)
+"""A pattern for the directories that PostgreSQL creates. Other names that begin with pg_ belong to the user."""
 
 
 def check_clone_target(cluster: PostgresCluster, tablespaces: Iterable[str], required_bytes: int) -> tuple[str, ...]:

@@ -15,6 +15,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import config_preservation, control_data, divergence, standby_required_limits
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, ReplicaMarker, ReplicaMarkerKind
+from hasys.resources.postgresql.data_directories import SERVER_DIRECTORIES
 from hasys.resources.postgresql.divergence import PreservationScope, WalSpan
 from hasys.resources.postgresql.local_instance_discovery import (
     PostgresCluster,
@@ -26,8 +27,9 @@ from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replication_decisions import was_promoted_outside_hasys
 
 _SERVER_FILES = re.compile(
-    r"pg_[a-z_]+|PG_VERSION|base|global|log|postmaster\.(pid|opts)|(standby|recovery)\.signal|backup_manifest"
-    r"|(backup_label|tablespace_map)(\.old)?|current_logfiles|postgresql\.auto\.conf|hasys\.(crt|key)|zz-hasys\.conf"
+    rf"{SERVER_DIRECTORIES}|PG_VERSION|log|pg_log|postmaster\.(pid|opts)|(standby|recovery)\.signal"
+    r"|backup_manifest|(backup_label|tablespace_map)(\.old)?|current_logfiles|postgresql\.auto\.conf"
+    r"|hasys\.(crt|key)|zz-hasys\.conf"
 )
 """The top-level names that PostgreSQL and hasys create in a data directory."""
 _WAL_INSTRUCTIONS = """\

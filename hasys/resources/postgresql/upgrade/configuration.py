@@ -13,6 +13,7 @@ from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions, write_file
 from hasys.resources.postgresql.configuration.sharing_state import SharingState, read_state, write_state
+from hasys.resources.postgresql.data_directories import SERVER_DIRECTORIES
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME, PostgresCluster
 from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.postgresql.upgrade.locations import Locations
@@ -20,9 +21,8 @@ from hasys.resources.postgresql.upgrade.tools import ToolFailed, Workspace
 
 AUTO_CONF = "postgresql.auto.conf"
 _SERVER_FILES = re.compile(
-    r"base|global|PG_VERSION|postmaster\.\w+|\w+\.signal|(backup_label|tablespace_map)(\.old)?"
-    r"|backup_manifest|current_logfiles|lost\+found|pg_(commit_ts|dynshmem|logical|multixact|notify|replslot|serial"
-    r"|snapshots|stat|stat_tmp|subtrans|tblspc|twophase|wal|xact)"
+    rf"{SERVER_DIRECTORIES}|PG_VERSION|postmaster\.\w+|\w+\.signal|(backup_label|tablespace_map)(\.old)?"
+    r"|backup_manifest|current_logfiles|lost\+found"
 )
 """The entries at the top level of a data directory that belong to the server of one version."""
 _UNKNOWN_PARAMETER = re.compile(r'unrecognized configuration parameter "([^"]+)" in file "([^"]+)" line (\d+)')

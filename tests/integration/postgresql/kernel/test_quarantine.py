@@ -232,10 +232,15 @@ async def test_manually_promoted_standby_is_quarantined_once_when_the_clone_fail
 async def test_a_file_that_a_user_left_in_the_data_directory_survives_a_rewind(env: Environment) -> None:
     primary, sync_standby = env.primary, env.sync_standby
     (primary.data / "dump.sql").write_text("the only copy")
+    (primary.data / "pg_archive").mkdir()
+    (primary.data / "pg_archive/segment").write_text("archived")
+    for path in (primary.data / "pg_archive", primary.data / "pg_archive/segment"):
+        shutil.chown(path, primary.cluster.user)
     await primary.power_off()
     await env.promote(sync_standby)
     await rejoin(primary)
     assert (only_entry(primary).location / "files/dump.sql").read_text() == "the only copy"
+    assert (only_entry(primary).location / "files/pg_archive/segment").read_text() == "archived"
 
 
 @pytest.mark.deep
