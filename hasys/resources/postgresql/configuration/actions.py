@@ -105,6 +105,9 @@ async def change_settings(context: ReplicaContext, changes: Mapping[str, str | N
             _check_is_changeable(context, name, value, forced, node_only=node_only)
         snapshot = await sharing.read_files()
         file_set, node_text = snapshot.file_set, snapshot.node_text
+        for name in (name for name, value in changes.items() if value is None and name not in snapshot.values):
+            if "." not in name and await session.query_value("select current_setting($1, true)", name) is None:
+                raise Refused(_invalid_name_message(name))
         if node_only:
             path, text = settings.node_file, with_values(node_text, dict(changes))
             node_text = text
@@ -131,7 +134,7 @@ def _check_is_changeable(
     context: ReplicaContext, name: str, value: str | None, forced: set[str], *, node_only: bool
 ) -> None:
     if not _NAME.fullmatch(name) or name in INCLUDE_DIRECTIVES:
-        raise Refused(msg("postgresql_config.invalid_name", "{name!r} is not the name of a parameter", name=name))
+        raise Refused(_invalid_name_message(name))
     if value is None:
         return
     if name in merging.LOCATION_SETTINGS:
@@ -149,6 +152,10 @@ def _check_is_changeable(
         raise Refused(
             msg("postgresql_config.per_node", "{name} is set on each server separately; add --node", name=name)
         )
+
+
+def _invalid_name_message(name: str) -> str:
+    return msg("postgresql_config.invalid_name", "{name!r} is not the name of a parameter", name=name)
 
 
 def _location_message(name: str) -> str:

@@ -245,6 +245,7 @@ async def test_the_configuration_is_published_again_after_the_hasys_role_lost_it
     [
         ({"work_mem": "5MB", "shared_buffers": "much"}, "shared_buffers"),
         ({"work_memo": "5MB"}, "work_memo"),
+        ({"work_memo": None}, "not the name"),
         ({"shared_preload_libraries": "pg_stat_statements, nonexistent"}, "nonexistent"),
         ({"shared_preload_libraries": '"pg_prewarm,pg_stat_statements"'}, "not installed"),
         ({"fsync": "off"}, "power loss"),
