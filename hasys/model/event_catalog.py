@@ -655,6 +655,11 @@ _REASONS = (
         "event names the parameters and files, but no values.",
     ),
     EventReason(
+        "SettingsOverridden", N, "hasys undid ALTER SYSTEM for {resource} on {node}: {cause}",
+        meaning="hasys must control these parameters, so it removed them from postgresql.auto.conf. The command "
+        "'hasys postgresql config show' lists the values that hasys sets, with the reasons.",
+    ),
+    EventReason(
         "SettingsRefused", W, "{resource} on {node} keeps its previous configuration: {cause}",
         meaning="PostgreSQL on this node could not start with the configuration of the primary. After a failover to "
         "this node, clients would get its previous settings and access rules.",

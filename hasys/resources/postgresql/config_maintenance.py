@@ -98,8 +98,8 @@ async def _reset_altered_requirements(context: ReplicaContext, session: Session)
         for name in required.intersection(
             await context.cluster.threads.run(context.settings.find_alter_system_overrides)
         ):
-            log.warning("resetting %s in %s, because the resource's spec overrides it", name, context.cluster.name)
             await session.query(f"alter system reset {name}")
+            context.settings.unreported_resets.add(name)
             context.server.reload()
 
 
@@ -117,6 +117,7 @@ async def restore_managed_precedence(server: PostgresServer, settings: ManagedCo
     changed = await threads.run(settings.ensure_included_last)
     for name in await threads.run(settings.find_alter_system_overrides):
         await server.session.query(f"alter system reset {name}")
+        settings.unreported_resets.add(name)
         changed = True
     if changed:
         server.reload()

@@ -111,6 +111,8 @@ class ManagedConfig:
     _edit_lock: threading.RLock = field(default_factory=threading.RLock, repr=False, compare=False)
     """Serializes the edits of the user's files, which the role and the sharing of the configuration both make."""
     awaited_standbys: AwaitedStandbys = field(default_factory=AwaitedStandbys, compare=False)
+    unreported_resets: set[str] = field(default_factory=set, compare=False)
+    """The user's ``ALTER SYSTEM`` settings that hasys has removed, and for which it has not recorded an event yet."""
 
     @property
     def node_file(self) -> Path:
@@ -459,6 +461,7 @@ class ManagedConfig:
         """Remove these settings from postgresql.auto.conf, which overrides every other file."""
         if (after := _without_settings(before := read_file(self._auto_conf), names)) != before:
             self._write(self._auto_conf, after, 0o600)
+            self.unreported_resets.update(name for name in names if _without_settings(before, (name,)) != before)
 
     def _ensure_certificate(self) -> Mapping[str, str]:
         """Create a self-signed certificate for this node if there is none, and return the TLS settings.

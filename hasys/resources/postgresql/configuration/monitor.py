@@ -42,6 +42,7 @@ async def monitor_configuration(context: ReplicaContext, get_primary: Callable[[
     try:
         while True:
             await anyio.sleep(POLL_SECONDS)
+            _report_resets(context)
             if context.status.state not in _ACTIVE_STATES:
                 session.close()
                 context.details.set(_PART, _to_details(context, pb.PostgreSQLConfig(), ()))
@@ -61,6 +62,12 @@ async def monitor_configuration(context: ReplicaContext, get_primary: Callable[[
                 has_redirected_units = True
     finally:
         session.close()
+
+
+def _report_resets(context: ReplicaContext) -> None:
+    if names := context.settings.unreported_resets.copy():  # A disk thread may add more.
+        context.settings.unreported_resets.difference_update(names)
+        context.record_event("SettingsOverridden", ", ".join(sorted(names)))
 
 
 async def _redirect_units(context: ReplicaContext) -> None:

@@ -66,6 +66,7 @@ async def test_unsafe_commit_setting_is_reverted_and_the_sync_standby_rejoins(en
     assert "PartnerDropped" in dict(primary.events)
     name = changed.partition(" ")[0]
     assert await primary.query_value("select setting from pg_settings where name = $1", name) not in ("", "off")
+    await env.wait_until(lambda: ("SettingsOverridden", name) in primary.events)
 
 
 async def test_standby_restarts_when_its_binary_is_replaced(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:

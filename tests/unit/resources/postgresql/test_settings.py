@@ -26,6 +26,12 @@ def settings(tmp_path: Path) -> ManagedConfig:
     return ManagedConfig(cluster, tmp_path / "run/db.conf")
 
 
+def test_settings_that_a_start_removes_from_auto_conf_are_remembered_for_an_event(settings):
+    (settings.cluster.data / "postgresql.auto.conf").write_text("fsync = 'off'\nwork_mem = '8MB'\n")
+    settings.write_persistent()
+    assert settings.unreported_resets == {"fsync"}
+
+
 def test_default_debian_config_is_not_modified(settings):
     settings.write_persistent()
     assert settings.cluster.config.read_text() == DEBIAN_CONFIG
