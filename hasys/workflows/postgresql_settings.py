@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.postgresql_settings import PendingRestart, Setting, decode_page
+from hasys.model.unsafe_postgresql_settings import find_warnings
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql_lookup import Database, find_database
@@ -113,6 +114,8 @@ async def change_settings(
         )
     arguments = [name if value is None else f"{name}={value}" for name, value in changes.items()]
     await servers.request(target, "change-settings", "node" if node else "all", *arguments)
+    for warning in find_warnings({name: value for name, value in changes.items() if value is not None}, ()):
+        report(msg("cli_member.warning", "warning: {message}", message=warning))
     await reload_servers(servers, node, report)
 
 

@@ -69,7 +69,8 @@ def test_one_limit_is_lowered_and_another_raised_and_both_survive_a_failover(lab
 @pytest.mark.deep
 def test_a_standby_that_was_promoted_by_hand_becomes_a_standby_with_the_same_settings_again(lab: Lab) -> None:
     cluster, rows = start_database(lab)
-    cluster.hasys("postgresql", "config", "set", "db", "work_mem=64MB", timeout=90)
+    values = ("work_mem=64MB", "synchronous_commit=remote_write")
+    assert "remote_write" in cluster.hasys("postgresql", "config", "set", "db", *values, timeout=90), "a warning"
     pg_ctl, data = (
         f"{database.PROGRAMS}/{database.version()}/bin/pg_ctl",
         f"/var/lib/postgresql/{database.version()}/main",

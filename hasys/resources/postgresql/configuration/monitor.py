@@ -11,8 +11,9 @@ import anyio
 
 from hasys.api.schema.prose_fields import set_prose
 from hasys.model.coded_messages import msg
+from hasys.model.unsafe_postgresql_settings import ROLE_SETTINGS_QUERY, find_warnings
 from hasys.resources.postgresql import debian_units
-from hasys.resources.postgresql.configuration import unsafe_settings, validation
+from hasys.resources.postgresql.configuration import validation
 from hasys.resources.postgresql.configuration.local_files import Snapshot
 from hasys.resources.postgresql.configuration.pending_restarts import find_pending_restart
 from hasys.resources.postgresql.configuration.syntax import last_values
@@ -88,8 +89,8 @@ async def report_configuration(context: ReplicaContext, session: Session) -> Non
     snapshot = await sharing.read_files()
     config = pb.PostgreSQLConfig(pending_restart=(await find_pending_restart(session)).names)
     is_primary = context.status.state is ReplicaState.PRIMARY
-    roles = [row[0] for row in await session.query(unsafe_settings.ROLE_SETTINGS_QUERY)] if is_primary else []
-    warnings = list(unsafe_settings.find_warnings(snapshot.values, roles))
+    roles = [row[0] for row in await session.query(ROLE_SETTINGS_QUERY)] if is_primary else []
+    warnings = list(find_warnings(snapshot.values, roles))
     if is_primary and not sharing.is_enabled and last_values(snapshot.file_set.auto_lines):
         warnings.append(
             msg(

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from hasys.model.postgresql_settings import Setting, SettingSource, decode_page, encode_page
+from hasys.model.unsafe_postgresql_settings import find_warnings
 from hasys.resources.postgresql.configuration import merging
 from hasys.resources.postgresql.configuration.file_set import (
     AUTO,
@@ -28,7 +29,6 @@ from hasys.resources.postgresql.configuration.syntax import (
     last_values,
     parse_assignment,
 )
-from hasys.resources.postgresql.configuration.unsafe_settings import find_warnings
 from tests.support.messages import has_message
 
 ETC = Path("/etc/pg")

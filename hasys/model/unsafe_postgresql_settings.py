@@ -1,4 +1,4 @@
-"""Find the settings that weaken what hasys guarantees. The module does no I/O."""
+"""Find the PostgreSQL settings that weaken what hasys guarantees. The module does no I/O."""
 
 from __future__ import annotations
 
