@@ -239,6 +239,7 @@ class Restorer:
         )
         await context.server.stop(STOP_TIMEOUT_SECONDS)
         await context.server.ensure_stopped()
+        context.staged_slots.files = {}  # Their consumers have changes that the restore undoes.
         try:
             await context.cluster.threads.run(installation.install, context.quarantine_writer, self._area)
         except (OSError, SubprocessError) as e:
