@@ -48,7 +48,8 @@ _SERVICE_FILES = ("/etc/default", "/etc/sysconfig", "/etc/pam.d", "/etc/apparmor
 """The shared directories whose files affect how the service runs. The others hold things such as cron jobs."""
 _INACTIVE_NAME = re.compile(
     r"\..*|.*(~|-available|\.(bak|old|orig|save|swp|tmp|dist|example|sample|disabled|lock|pid|log|rpmnew|rpmsave))|"
-    r".*[.-](dpkg|ucf)-\w+|.*\.(bak|backup|old|orig)[._-].*|.*[._-]20\d{6}\w*|README.*|.*hasys.*|__pycache__"
+    r".*[.-](dpkg|ucf)-\w+|.*\.(bak|backup|old|orig)[._-].*|.*[._-]20\d{6}\w*|README.*|.*hasys.*|__pycache__|"
+    r".*\.quarantine"
 )
 """The names of backups, editors' files and other entries that no service reads."""
 _CODE_OR_CONFIGURATION = re.compile(

@@ -133,6 +133,14 @@ def test_identical_machines_do_not_differ(n1: Node, n2: Node) -> None:
     assert compare(n1, n2) == {}
 
 
+def test_quarantine_beside_a_data_directory_is_not_compared(n1: Node, n2: Node) -> None:
+    for node in (n1, n2):
+        node.write("/etc/app/conf.d/z.conf", "rules = /srv/pg/data/pg_hba.conf\n")
+        node.write("/srv/pg/data/pg_hba.conf", "local all all peer\n")
+    n2.write("/srv/pg/data.quarantine/20300131-140530-6aac/files/postgresql.conf", "port = 1\n")
+    assert compare(n1, n2) == {}
+
+
 def test_setting_is_named_and_only_a_harmless_value_is_shown(n1: Node, n2: Node) -> None:
     n1.write("/etc/app/conf.d/z.conf", "bind-address = 0.0.0.0\npassword = hunter2\n")
     n2.write("/etc/app/conf.d/z.conf", "bind-address = 127.0.0.1\npassword = hunter3\n")
