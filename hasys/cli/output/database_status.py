@@ -84,7 +84,9 @@ def _replica_row(replica: api.DatabaseReplicaView) -> Sequence[str]:
 
 def _describe_replication(database: api.DatabaseView) -> Iterator[str]:
     names = ", ".join(database.synchronous_standbys)
-    if len(database.synchronous_standbys) > 1:
+    if not any(replica.state == "Primary" for replica in database.replicas):
+        state = msg("database_status.no_primary", "no primary is running")
+    elif len(database.synchronous_standbys) > 1:
         state = msg(
             "database_status.waits_for_quorum",
             "commits wait for {count} of {names}",

@@ -1,4 +1,4 @@
-"""Test that the commands which the status of a database suggests can be run as they are printed."""
+"""Test the summary lines in the status of a PostgreSQL database."""
 
 from __future__ import annotations
 
@@ -21,3 +21,13 @@ def test_suggested_commands_name_the_database(other_kind: str, name: str) -> Non
 
     for command in (f"restart {name}", f"slots {name}", f"upgrade {name} --finish"):
         assert f"'hasys postgresql {command}'" in output
+
+
+def test_commits_wait_for_no_standby_while_no_primary_runs() -> None:
+    group = api.GroupView(name="db")
+    resource = group.resources.add(kind="PostgreSQL", name="server")
+    resource.database.replication, resource.database.primary = "Synchronous", "n1"
+    resource.database.synchronous_standbys.append("n2")
+    resource.database.replicas.add(node="n1", state="Stopped")
+
+    assert "Replication: Synchronous; no primary is running" in map(str, render_database(group, resource))
