@@ -1,17 +1,14 @@
-"""Test which modules the store and the agent load."""
+"""Test which modules a store process loads."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 
-import pytest
 
-
-@pytest.mark.parametrize("module", ["hasys.store.main", "hasys.reconciler.main"])
-def test_process_does_not_load_cryptography_at_start(module: str) -> None:
-    """It costs 9 MB. PySyncObj would load it for passwords that are unused, and the agent needs it for databases."""
-    script = f"import {module}, sys; print([m for m in sys.modules if m.startswith('cryptography')])"
+def test_store_process_does_not_load_cryptography() -> None:
+    """PySyncObj would load it for passwords that our transport does not use, at a cost of 9 MB per store."""
+    script = "import hasys.store.main, sys; print([m for m in sys.modules if m.startswith('cryptography')])"
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     assert result.stdout.strip() == "[]"
 

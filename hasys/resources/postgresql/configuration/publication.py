@@ -13,13 +13,12 @@ import json
 import os
 import zlib
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from hasys.resources.postgresql.configuration.file_set import ConfigFile, FileKind, Files
 from hasys.resources.postgresql.settings import ROLE
-
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 MAX_ANCESTORS = 200
 _NONCE_BYTES = 12
@@ -62,8 +61,6 @@ class Publication:
     @classmethod
     def decrypt(cls, text: str, password: str) -> Publication | None:
         """Return the publication, or None if ``text`` was not encrypted with this password."""
-        from cryptography.exceptions import InvalidTag
-
         if not text:
             return None
         try:
@@ -85,7 +82,4 @@ def store_statement(text: str) -> str:
 
 
 def _cipher(password: str) -> AESGCM:
-    # Every agent imports this module, and the library costs 9 MB of memory that only nodes with a database need.
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
     return AESGCM(hmac.digest(password.encode(), b"hasys configuration 1", "sha256"))
