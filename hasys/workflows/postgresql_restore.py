@@ -58,32 +58,59 @@ class Restore:
         """Have the node delete the prepared data."""
         await request_on_node(cluster, self.database, self.node, CANCEL_ACTION, timeout=WAIT_SECONDS)
 
-    async def install(self, cluster: Client) -> RecoveryResult:
-        """Stop the group and start it with the prepared data. Raise ``HasysError`` with the way to continue."""
+    async def install(self, cluster: Client, prepared: RecoveryResult) -> RecoveryResult:
+        """Stop the group and start it with the prepared data. Raise ``HasysError`` with the way to continue.
+
+        ``prepared`` is the result that the administrator has confirmed.
+        """
         if self.target.is_latest:  # Whatever is replayed now does not prolong the downtime.
-            await self.prepare(cluster)
+            await self._check_still_complete(cluster, prepared, await self.prepare(cluster))
         before = await self._reload(cluster)
         await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop))
+        previous = (await self._reload(cluster)).record
         try:
             result = await self._request(cluster, COMMIT_ACTION)
+            await self._check_still_complete(cluster, prepared, result)
         except Refused as error:
             if before.group.status.assignment.node:
                 await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Start))
-            raise Refused(
-                msg("postgresql_restore.not_replaced", "the database was not replaced: {error}", error=error)
-            ) from None
+            raise _not_replaced_error(error) from None
         stopped = await self._reload(cluster)
-        can_serve = _has_all_commits(stopped, self.node)
+        # Forcing a group that another administrator has started meanwhile would discard commits and restore nothing.
+        is_started = bool(stopped.group.status.assignment.node) or stopped.record.epoch != previous.epoch
         start = (
             pb.OperationSpec(type=pb.OperationSpec.Start, node=self.node)
-            if can_serve
+            if is_started or _has_all_commits(stopped, self.node)
             else pb.OperationSpec(type=pb.OperationSpec.Failover, node=self.node, force=True, accept_loss=True)
         )
         try:
             await self._run(cluster, start)
         except Refused as error:
             await self._wait_for_slow_start(cluster, error)
+        await self._check_replaced(cluster, previous)
         return result
+
+    async def _check_still_complete(self, cluster: Client, prepared: RecoveryResult, result: RecoveryResult) -> None:
+        """Discard the restore and raise ``Refused`` if it may lack commits, unless the administrator knows that."""
+        if prepared.is_complete and not result.is_complete:
+            await self.discard(cluster)
+            raise Refused(
+                msg(
+                    "postgresql_restore.became_incomplete",
+                    "{node} no longer has the WAL of every commit, because its replica fell behind or is damaged; "
+                    "repeat the restore",
+                    node=self.node,
+                )
+            )
+
+    async def _check_replaced(self, cluster: Client, previous: pb.Copies) -> None:
+        """Raise ``Refused`` if the group runs with its previous data. A replacement gives up the previous timeline."""
+        record = (await self._reload(cluster)).record
+        # With two nodes, the store may learn of the start later. Its record then still has the previous epoch.
+        if record.epoch != previous.epoch and previous.line not in (0, record.given_up):
+            raise _not_replaced_error(
+                msg("postgresql_restore.group_started", "{group} was started during the restore", group=self.group)
+            )
 
     async def _wait_for_slow_start(self, cluster: Client, error: Refused) -> None:
         """Wait while the node copies the data between disks, which can outlast the operation that started it."""
@@ -141,6 +168,10 @@ class Restore:
             self.on_progress(replicas[self.node].postgresql.restore)
 
 
+def _not_replaced_error(error: object) -> Refused:
+    return Refused(msg("postgresql_restore.not_replaced", "the database was not replaced: {error}", error=error))
+
+
 async def list_reachable_nodes(cluster: Client) -> set[str]:
     """Return the names of the nodes that are not lost."""
     nodes = [obj.node for obj in (await cluster.list("Node")).objects]
@@ -179,7 +210,7 @@ def choose_node(database: Database, reachable: set[str], requested: str, *, acce
         raise Refused(
             msg(
                 "postgresql_restore.node_not_in_sync",
-                "the replica on {node} is not in sync; restore on {names}",
+                "the replica on {node} may lack the latest commits; restore on {names}",
                 node=node,
                 names=", ".join(eligible),
             )

@@ -1,15 +1,23 @@
-"""Test the choice of the node on which a database is restored."""
+"""Test the choice of the node on which a database is restored, and the steps that replace the database."""
 
 from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, cast
 
 import pytest
 
 from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.errors import Refused
+from hasys.model.postgresql_restore import CANCEL_ACTION, COMMIT_ACTION, PREPARE_ACTION, RecoveryResult, RecoveryTarget
+from hasys.util import dataclass_json
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import postgresql_restore
 from hasys.workflows.postgresql_lookup import Database
-from hasys.workflows.postgresql_restore import choose_node
-from tests.support.messages import has_message
+from hasys.workflows.postgresql_restore import Restore, choose_node
+from tests.support.messages import has_message, pattern
+
+COMPLETE = RecoveryResult("full", "1", 3, "0/3000060")
 
 
 def database(*, has_backups: bool = True, level: int = POSTGRESQL_OPERATIONS) -> Database:
@@ -48,3 +56,88 @@ def test_an_unsuitable_node_is_refused(reachable: str, requested: str, code: str
 def test_a_restore_needs_a_repository_and_upgraded_members(unfit: Database) -> None:
     with pytest.raises(Refused):
         choose_node(unfit, {"n2"}, "", accept_loss=False)
+
+
+class FakeCluster:
+    """A cluster whose group runs on n2, and on which a restore to the end of the WAL is prepared."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.group = database().group
+        self.record = self.group.status.copies["pg"]
+        self.record.line = self.record.epoch = 3
+        self.group.status.assignment.node = "n2"
+        self.steps: list[str] = []
+        self.incomplete_from = ""
+        """The first step that finds commits missing."""
+        self.starts_during_commit = False
+        """Whether another administrator starts the group while the node commits the restore."""
+        self._is_committed = False
+        for name in ("find_database", "request_on_node", "run_operation"):
+            monkeypatch.setattr(postgresql_restore, name, getattr(self, name))
+
+    async def install(self, node: str, prepared: RecoveryResult = COMPLETE) -> RecoveryResult:
+        restore = Restore(await self.find_database(), node, RecoveryTarget())
+        return await restore.install(cast(Any, self), prepared)
+
+    async def find_database(self, *_: object) -> Database:
+        return replace(database(), group=pb.Group.FromString(self.group.SerializeToString()))
+
+    async def request_on_node(self, *arguments: Any, timeout: float) -> str:
+        self.steps.append(action := arguments[3])
+        if action == COMMIT_ACTION and self.starts_during_commit:
+            self._start("n2")
+        else:
+            self._is_committed = action == COMMIT_ACTION
+        return dataclass_json.encode(replace(COMPLETE, is_complete=self.incomplete_from not in self.steps)).decode()
+
+    async def run_operation(self, _: object, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
+        self.steps.append(pb.OperationSpec.Type.Name(spec.type))
+        if spec.type == pb.OperationSpec.Stop:
+            self.group.status.assignment.node = ""
+        elif spec.force or not self.group.status.assignment.node:
+            self._start(spec.node or "n2")
+        return pb.Operation(status=pb.OperationStatus(state="Succeeded"))
+
+    def _start(self, node: str) -> None:
+        record = self.record
+        record.given_up = record.line if self._is_committed else record.given_up
+        record.primary, record.line, record.epoch = node, record.line + 1, record.epoch + 1
+        self.group.status.assignment.node = node
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(
+    ("incomplete_from", "steps"),
+    [
+        (PREPARE_ACTION, [PREPARE_ACTION, CANCEL_ACTION]),
+        (COMMIT_ACTION, [PREPARE_ACTION, "Stop", COMMIT_ACTION, CANCEL_ACTION, "Start"]),
+    ],
+)
+async def test_a_restore_that_became_incomplete_after_its_confirmation_is_not_installed(
+    monkeypatch: pytest.MonkeyPatch, incomplete_from: str, steps: list[str]
+) -> None:
+    cluster = FakeCluster(monkeypatch)
+    cluster.incomplete_from = incomplete_from
+    with pytest.raises(Refused, match=pattern("postgresql_restore.became_incomplete")):
+        await cluster.install("n3")
+    assert (cluster.steps, cluster.record.primary, cluster.record.given_up) == (steps, "n2", 0)
+
+
+@pytest.mark.anyio
+async def test_an_incomplete_restore_is_installed_once_it_is_confirmed(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = FakeCluster(monkeypatch)
+    cluster.incomplete_from = PREPARE_ACTION
+    assert not (await cluster.install("n1", replace(COMPLETE, is_complete=False))).is_complete
+    assert (cluster.steps[-1], cluster.record.primary) == ("Failover", "n1")
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("node", ["n1", "n2"])
+async def test_a_start_by_another_administrator_is_neither_a_restore_nor_overruled(
+    monkeypatch: pytest.MonkeyPatch, node: str
+) -> None:
+    cluster = FakeCluster(monkeypatch)
+    cluster.starts_during_commit = True
+    with pytest.raises(Refused, match=pattern("postgresql_restore.group_started")):
+        await cluster.install(node)
+    assert (cluster.record.primary, cluster.record.given_up) == ("n2", 0)

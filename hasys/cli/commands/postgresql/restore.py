@@ -91,7 +91,7 @@ def restore(
     else:
         if not yes:
             _confirm(job)
-        result = _install(job)
+        result = _install(job, result)
     _print_result(job, result, output, is_installed=not dry_run)
 
 
@@ -181,10 +181,10 @@ def _confirm(job: Restore) -> None:
         raise click.Abort
 
 
-def _install(job: Restore) -> RecoveryResult:
+def _install(job: Restore, prepared: RecoveryResult) -> RecoveryResult:
     echo(msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=job.group), err=True)
     try:
-        return run_with_client(job.install)
+        return run_with_client(lambda cluster: job.install(cluster, prepared))
     except (KeyboardInterrupt, Unavailable, Unknown):  # The group may be stopped.
         _print_how_to_continue(job)
         raise
