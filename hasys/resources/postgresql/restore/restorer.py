@@ -21,6 +21,7 @@ from hasys.model.database_replica_record import Replace, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.resources.driver import TemporaryError
+from hasys.resources.postgresql.control_data import read_control
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore, ReplicaState, update_record_with_retry
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.restore import installation
@@ -174,17 +175,23 @@ class Restorer:
         await self.cancel()
 
     async def _recover(self, recovery: Recovery, target: RecoveryTarget, record: ReplicaRecord) -> RecoveryResult:
-        has_all_commits = self._context.node in (record.primary, record.partner)
-        current = CurrentHistory(
-            record.system, record.line, replaces_database=True, acknowledged=record.floor if has_all_commits else None
-        )
         try:
+            acknowledged = await self._find_acknowledged_position(record)
+            current = CurrentHistory(record.system, record.line, replaces_database=True, acknowledged=acknowledged)
             result = await recovery.run(target, current)
             await self._threads.run(installation.check_can_install, self._context.quarantine_writer, self._area)
         except Exception:
             await self._discard()
             raise
         return result
+
+    async def _find_acknowledged_position(self, record: ReplicaRecord) -> int | None:
+        """Return a position that this node's WAL reaches unless it is damaged, or None if the node may lack commits."""
+        if self._context.node not in (record.primary, record.partner):
+            return None
+        # A replay takes a damaged record for the end of the WAL. After a clean stop, the checkpoint is the real end.
+        control = await self._threads.run(read_control, self._context.cluster)
+        return max(record.floor, control.checkpoint if control and control.system_id == record.system else 0)
 
     async def _read_reversible_journal(self) -> RestoreJournal | None:
         journal = await self._threads.run(self._area.read_journal)

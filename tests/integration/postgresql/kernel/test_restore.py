@@ -163,6 +163,21 @@ async def test_latest_includes_the_commits_made_during_the_recovery() -> None:
         assert await restore(primary, LATEST) == list(range(7))
 
 
+async def test_latest_is_incomplete_if_the_last_wal_of_the_node_is_damaged() -> None:
+    async with database_with_backup() as (env, _):
+        primary = env.primary
+        await write_segments(primary, range(1, 2))
+        assert (await primary.replica.restorer.prepare(LATEST, env.store.record)).is_complete
+        await insert(env, 2)
+        ((name, offset),) = await primary.query("select * from pg_walfile_name_offset(pg_current_wal_lsn())")
+        await primary.query("insert into r select generate_series(3, 1000)")  # The damaged page is not written again.
+        with (primary.data / "pg_wal" / name).open("r+b") as segment:
+            segment.seek(offset)
+            segment.write(b"damaged" * 10)
+        await primary.stop()
+        assert not (await primary.replica.restorer.commit(LATEST, env.store.record)).is_complete
+
+
 async def test_an_unreachable_target_is_refused_while_the_database_keeps_running() -> None:
     async with database_with_backup() as (env, repository):
         primary, record = env.primary, env.store.record
