@@ -78,10 +78,6 @@ class PgBackRest:
         """Return the value for PostgreSQL's ``archive_command``."""
         return f"{_as_setting(self.argv('archive-push'))} %p"
 
-    def restore_command(self, *options: str) -> str:
-        """Return the value for PostgreSQL's ``restore_command``."""
-        return f'{_as_setting(self.argv("archive-get", *options))} %f "%p"'
-
     async def run(self, command: str, *arguments: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> str:
         """Run a command and return its standard output. Raise :class:`PgBackRestFailed` on failure."""
         options = ("--log-level-console=off", "--log-level-stderr=error")
