@@ -7,10 +7,8 @@ from collections.abc import Sequence
 
 from hasys.model import postgresql_backup_actions as actions
 from hasys.reconciler.replicas.postgresql import ManagedReplica
-from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
 from hasys.resources.postgresql.backup.primary import request_backup
-from hasys.resources.postgresql.backup.setup_checks import prepare_primary
-from hasys.resources.postgresql.backup.stanza import check_stanza_exists
+from hasys.resources.postgresql.backup.setup_checks import check_standby, prepare_primary
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -21,7 +19,7 @@ async def _prepare(replica: ManagedReplica, arguments: Sequence[str]) -> str:
 
 async def _check(replica: ManagedReplica, arguments: Sequence[str]) -> str:
     context, spec = (await replica.get_replica()).context, pb.PostgreSQLBackup(**json.loads(arguments[0]))
-    await check_stanza_exists(PgBackRest(context.cluster, spec))
+    await check_standby(context.cluster, spec)
     return ""
 
 

@@ -14,6 +14,7 @@ from hasys.resources.postgresql.backup import archive_repair, archive_slot, role
 from hasys.resources.postgresql.backup.archive_repair import PrimaryWal
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
 from hasys.resources.postgresql.backup.repository import Backup, Stanza, list_archived_files
+from hasys.resources.postgresql.backup.setup_checks import check_supported
 from hasys.resources.postgresql.backup.stanza import ensure_stanza
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
@@ -104,6 +105,7 @@ class ArchiveMonitor:
         """Read the repository, report its backups, and repair the archive."""
         state, delay, error = self._state, role_loop.REFRESH_SECONDS, ""
         try:
+            await check_supported(self._context.cluster, self._context.cluster.version)  # A manifest skips the set-up.
             stanza = await ensure_stanza(self._tool, system_id, state.known_systems())
             state.report.system = system_id
             self.backups = [b for b in stanza.backups if b.archive in stanza.archives and wal.has_in_history(b)]

@@ -1,4 +1,4 @@
-"""Check on one node that archiving would work, before ``spec.backup`` is set."""
+"""Check on one node that archiving would work, before ``spec.backup`` is set and afterward."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.backup.archive_settings import can_replace_archive_command
 from hasys.resources.postgresql.backup.pgbackrest import PROGRAM, QUERY_TIMEOUT_SECONDS, PgBackRest, run_as_server_user
-from hasys.resources.postgresql.backup.stanza import ForeignStanza, ensure_stanza
+from hasys.resources.postgresql.backup.stanza import ForeignStanza, check_stanza_exists, ensure_stanza
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.sql_session import Session
@@ -39,6 +39,12 @@ async def check_supported(cluster: PostgresCluster, version: int) -> None:
                 installed=".".join(map(str, installed)),
             )
         )
+
+
+async def check_standby(cluster: PostgresCluster, spec: pb.PostgreSQLBackup) -> None:
+    """Raise ``HasysError`` if this node could not archive after a failover."""
+    await check_supported(cluster, cluster.version)
+    await check_stanza_exists(PgBackRest(cluster, spec))
 
 
 async def prepare_primary(

@@ -10,8 +10,7 @@ import anyio
 
 from hasys.model.errors import HasysError
 from hasys.resources.postgresql.backup import archive_slot, file_server, role_loop
-from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
-from hasys.resources.postgresql.backup.stanza import check_stanza_exists
+from hasys.resources.postgresql.backup.setup_checks import check_standby
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
@@ -58,7 +57,7 @@ async def _check_repository(context: ReplicaContext, store: ReplicaRecordStore, 
         state.report.system = system
         state.publish()
         try:
-            await check_stanza_exists(PgBackRest(context.cluster, spec))
+            await check_standby(context.cluster, spec)
         except HasysError as e:
             if state.set_warning("repository", str(e)):
                 context.record_event("BackupRepositoryUnusable", str(e))

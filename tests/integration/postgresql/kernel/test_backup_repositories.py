@@ -11,10 +11,11 @@ import anyio
 import pytest
 
 from hasys.model.errors import Refused
+from hasys.resources.postgresql.backup import setup_checks
 from hasys.resources.postgresql.backup.certificates import create_files
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest, PgBackRestFailed
 from hasys.resources.postgresql.backup.primary import request_backup
-from hasys.resources.postgresql.backup.setup_checks import prepare_primary
+from hasys.resources.postgresql.backup.setup_checks import check_standby, prepare_primary
 from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.backup_helpers import (
@@ -135,6 +136,17 @@ async def test_a_set_up_replaces_another_archive_command_only_on_request() -> No
         assert not any(repository.path.iterdir())
         found = await prepare_primary(context, spec, replace_archiving=True)
         assert found == {"needs_restart": False, "is_foreign": False, "backups": 0}
+
+
+async def test_a_pgbackrest_that_is_too_old_is_reported_without_a_set_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with create_database() as env:
+        monkeypatch.setitem(setup_checks._FIRST_SUPPORT, env.version, (99, 0))
+        repository = Repository(env)
+        repository.enable()
+        cause = await repository.wait_for_event(env.primary, "BackupRepositoryUnusable")
+        assert has_message(cause, "postgresql_backup.too_old")
+        with pytest.raises(Refused, match=pattern("postgresql_backup.too_old")):
+            await check_standby(env.sync_standby.cluster, env.spec.backup)
 
 
 async def test_the_file_server_of_a_standby_accepts_only_replicas_of_its_database() -> None:
