@@ -51,7 +51,12 @@ async def serve_files(context: ReplicaContext, spec: pb.PostgreSQLBackup) -> Non
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(announce)
             try:
+                # If the port is in use, newer versions of pgBackRest keep trying instead of exiting. A backup would
+                # then connect to the other program, and wait for the TLS handshake without a timeout.
+                await (await anyio.create_tcp_listener(local_host=source.address, local_port=source.port)).aclose()
                 await run_as_server_user(cluster, argv, math.inf)
+            except OSError:
+                state.set_warning("server", _cannot_listen_message(source))
             except PgBackRestFailed as e:
                 state.set_warning("server", str(e) if e.exit_status is None else _cannot_listen_message(source))
             tasks.cancel_scope.cancel()
