@@ -12,6 +12,7 @@ import shlex
 import shutil
 import signal
 import subprocess
+import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -106,12 +107,14 @@ async def run_as_server_user(cluster: PostgresCluster, argv: Sequence[str], time
         env=_environment(cluster),
         start_new_session=True,
     )
+    # The thread starts before any cancellation, so it always closes the pipes and reaps the process.
+    outputs: list[str] = []
+    reader = threading.Thread(target=lambda: outputs.extend(process.communicate()), daemon=True)
+    reader.start()
     try:
         with anyio.fail_after(timeout):
             # The separate limiter keeps a long backup from occupying one of the agent's few threads.
-            stdout, stderr = await to_thread.run_sync(
-                process.communicate, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1)
-            )
+            await to_thread.run_sync(reader.join, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
     except TimeoutError:
         raise PgBackRestFailed(
             msg("postgresql_backup.timeout", "pgBackRest did not finish within {seconds:g} s", seconds=timeout)
@@ -120,6 +123,7 @@ async def run_as_server_user(cluster: PostgresCluster, argv: Sequence[str], time
         if process.returncode is None:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
+    stdout, stderr = outputs
     if process.returncode:
         raise PgBackRestFailed(describe_failure(stderr or f"exit status {process.returncode}"), process.returncode)
     return stdout

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import AsyncIterator, Iterator
@@ -97,6 +98,11 @@ class Repository:
 def pgbackrest_program() -> str:
     """Return the path of the pgBackRest that hasys uses with the default version of PostgreSQL."""
     return shutil.which(pgbackrest.PROGRAM, path=pgbackrest.SEARCH_PATH) or pgbackrest.PROGRAM
+
+
+def pgbackrest_version() -> tuple[int, ...]:
+    """Return the version of that program."""
+    return tuple(map(int, re.findall(r"\d+", _run(pgbackrest_program(), "version"))))
 
 
 def _run(*argv: str | Path) -> str:

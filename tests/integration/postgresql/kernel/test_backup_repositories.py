@@ -6,14 +6,17 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
 
 import anyio
 import pytest
 
+from hasys.lab.shell import until
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.backup import setup_checks
 from hasys.resources.postgresql.backup.certificates import create_files
-from hasys.resources.postgresql.backup.pgbackrest import PgBackRest, PgBackRestFailed
+from hasys.resources.postgresql.backup.pgbackrest import PgBackRest, PgBackRestFailed, run_as_server_user
 from hasys.resources.postgresql.backup.primary import request_backup
 from hasys.resources.postgresql.backup.setup_checks import check_standby, prepare_primary
 from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
@@ -22,11 +25,13 @@ from tests.integration.postgresql.kernel.backup_helpers import (
     Repository,
     create_database,
     pgbackrest_program,
+    pgbackrest_version,
     report,
     write_segments,
 )
 from tests.integration.postgresql.kernel.environment import PASSWORD, SKIP_REASON, Environment
 from tests.support.databases.s3_mock import ACCESS_KEY, BUCKET, run_s3_mock
+from tests.support.files import read_if_exists
 from tests.support.messages import has_message, pattern
 
 pytestmark = [
@@ -39,6 +44,8 @@ pytestmark = [
 
 SECRET = "not-for-the-store"
 REPOSITORY_HOST_PORT = 58432
+REMOTE_BACKUP_VERSION = (2, 55)
+"""The first version of pgBackRest that can start a backup on another host than the repository host."""
 
 
 def write_tls_files(env: Environment, address: str, password: str = "another password") -> dict[str, Path]:
@@ -107,10 +114,11 @@ async def test_hasys_completes_the_archive_of_a_repository_host_and_leaves_the_b
     async with create_database() as env:
         first, second = env.nodes
         repository = Repository(env)
+        is_newer = pgbackrest_version() >= REMOTE_BACKUP_VERSION
         with run_repository_host(env, repository):
             repository.enable()
-            cause = await repository.wait_for_event(first, "BackupFailed")
-            assert has_message(cause, "postgresql_backup.repository_host")
+            cause = await repository.wait_for_event(first, "BackupCompleted" if is_newer else "BackupFailed")
+            assert is_newer or has_message(cause, "postgresql_backup.repository_host")
             env.spec.backup.full_every.FromSeconds(0)
             options = [f"--pg1-path={first.data}", f"--pg1-socket-path={first.cluster.socket_dir}"]
             options += [f"--pg1-port={first.cluster.port}", "--reset-repo1-host", f"--repo1-path={repository.path}"]
@@ -120,7 +128,7 @@ async def test_hasys_completes_the_archive_of_a_repository_host_and_leaves_the_b
                 await first.power_off()
             await env.promote(second)
             await repository.wait_until_archived()
-            assert (len(report(second).backups), report(second).warning) == (1, "")
+            assert (len(report(second).backups), report(second).warning) == (1 + is_newer, "")
             assert await repository.restore_rows() == [0, 1, 2]
 
 
@@ -147,6 +155,18 @@ async def test_a_pgbackrest_that_is_too_old_is_reported_without_a_set_up(monkeyp
         assert has_message(cause, "postgresql_backup.too_old")
         with pytest.raises(Refused, match=pattern("postgresql_backup.too_old")):
             await check_standby(env.sync_standby.cluster, env.spec.backup)
+
+
+async def test_a_command_that_is_cancelled_at_once_leaves_no_process() -> None:
+    def children() -> set[str]:
+        return {pid for file in Path("/proc/self/task").glob("*/children") for pid in read_if_exists(file).split()}
+
+    before = children()
+    cluster = cast(Any, SimpleNamespace(user="postgres", version=15))
+    with anyio.CancelScope() as scope:
+        scope.cancel()
+        await run_as_server_user(cluster, [pgbackrest_program(), "version"], 60)
+    await anyio.to_thread.run_sync(until, lambda: children() <= before, 30, "the process to be reaped")
 
 
 async def test_the_file_server_of_a_standby_accepts_only_replicas_of_its_database() -> None:
