@@ -133,6 +133,13 @@ def test_identical_machines_do_not_differ(n1: Node, n2: Node) -> None:
     assert compare(n1, n2) == {}
 
 
+def test_connection_of_a_postgresql_standby_is_not_compared(n1: Node, n2: Node) -> None:
+    """Patroni writes these settings on the standbys only, and hasys overrides them."""
+    n1.write("/etc/app/conf.d/z.conf", "work_mem = 8MB\n")
+    n2.write("/etc/app/conf.d/z.conf", "work_mem = 8MB\nprimary_conninfo = 'host=n1'\nprimary_slot_name = 'n2'\n")
+    assert compare(n1, n2) == {}
+
+
 def test_quarantine_beside_a_data_directory_is_not_compared(n1: Node, n2: Node) -> None:
     for node in (n1, n2):
         node.write("/etc/app/conf.d/z.conf", "rules = /srv/pg/data/pg_hba.conf\n")
