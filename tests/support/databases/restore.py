@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import json
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 from hasys.lab import database
 from hasys.lab.shell import until
 from tests.support.databases.harness import RECOVERY_SECONDS, VIP, DatabaseHarness, start_writer
 from tests.support.databases.postgresql import CONNINFO
 from tests.support.lab.environment import lab_or_skip
-from tests.support.lab.instrumented import Cluster
+from tests.support.lab.instrumented import Cluster, Lab
 
 _SETTINGS = "archive_mode = on\ntrack_commit_timestamp = on\n"
 
@@ -23,6 +25,7 @@ class BackedUpDatabase:
 
     cluster: Cluster
     connection: str
+    repository: Path
 
     def sql(self, statement: str) -> list[str]:
         """Run a statement from the client, and return its rows."""
@@ -33,6 +36,18 @@ class BackedUpDatabase:
         query = ("psql", "-qXtA", self.connection, "-c", "select n from t")
         return start_writer(self.cluster, "postgres", insert, query)
 
+    def wait_for_standbys(self, count: int) -> None:
+        """Wait until the group runs and ``count`` standbys are in sync."""
+
+        def count_standbys() -> int:
+            (status,) = json.loads(self.cluster.hasys("postgresql", "status", "db", "-o", "json"))
+            return sum(replica["canTakeOver"] for replica in status["replicas"])
+
+        self.cluster.wait_running("db", timeout=RECOVERY_SECONDS)
+        until(lambda: count_standbys() == count, RECOVERY_SECONDS, f"{count} standbys to be in sync")
+        if self.cluster.witness:
+            self.cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)
+
     def back_up(self) -> None:
         """Take a backup, and wait for the next second, because pgBackRest records its end in whole seconds."""
         self.cluster.hasys("postgresql", "backup", "run", "db", timeout=300)
@@ -41,10 +56,12 @@ class BackedUpDatabase:
 
 
 @contextmanager
-def backed_up_database(*schedule: str) -> Iterator[BackedUpDatabase]:
+def backed_up_database(
+    *schedule: str, create_cluster: Callable[[Lab], Cluster] = Cluster
+) -> Iterator[BackedUpDatabase]:
     """Yield a redundant database with one backup. ``schedule`` are options of ``hasys postgresql backup setup``."""
     with lab_or_skip() as lab:
-        cluster = Cluster(lab)
+        cluster = create_cluster(lab)
         cluster.start()
         lab.record.data.chmod(0o711)  # The database user must be able to traverse it.
         (repository := lab.record.data / "repository").mkdir()
@@ -58,8 +75,8 @@ def backed_up_database(*schedule: str) -> Iterator[BackedUpDatabase]:
         create = cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest), "--apply")
         first.run("env", f"HOME={first.disk}", *create, timeout=120)
         cluster.apply(manifest.read_text())  # A no-op that makes the lab monitor these resources.
-        cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)
-        result = BackedUpDatabase(cluster, f"{CONNINFO} passfile={first.disk}/.pgpass")
+        result = BackedUpDatabase(cluster, f"{CONNINFO} passfile={first.disk}/.pgpass", repository)
+        result.wait_for_standbys(1)
         result.sql("create table t (n int, inserted timestamptz default clock_timestamp())")
         cluster.hasys("postgresql", "backup", "setup", "db", "--repository", str(repository), *schedule, timeout=120)
         result.back_up()
