@@ -60,13 +60,13 @@ def wait_until_lost(db: BackedUpDatabase, node: str) -> None:
 
 def archive_all_wal(db: BackedUpDatabase) -> None:
     (name,) = db.sql("select pg_walfile_name(pg_switch_wal())")
-    until(lambda: any(db.repository.glob(f"archive/db/*/*/{name}-*.zst")), 60, f"{name} to be archived")
+    until(lambda: any(db.repository.glob(f"archive/*/*/*/{name}-*.zst")), 60, f"{name} to be archived")
 
 
 @contextmanager
 def hanging(repository: Path) -> Iterator[None]:
     """Make every pgBackRest command hang, as on a share whose server is down. Opening a FIFO waits for a writer."""
-    files = [repository / "archive/db/archive.info", repository / "backup/db/backup.info"]
+    files = [next(repository.glob(f"{kind}/*/{kind}.info")) for kind in ("archive", "backup")]
     for file in files:
         shutil.copy(file, file.with_suffix(".saved"))
         os.mkfifo(fifo := file.with_suffix(".fifo"))

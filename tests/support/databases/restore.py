@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -78,6 +79,8 @@ def backed_up_database(
         result = BackedUpDatabase(cluster, f"{CONNINFO} passfile={first.disk}/.pgpass", repository)
         result.wait_for_standbys(1)
         result.sql("create table t (n int, inserted timestamptz default clock_timestamp())")
-        cluster.hasys("postgresql", "backup", "setup", "db", "--repository", str(repository), *schedule, timeout=120)
+        # pgBackRest locks a stanza by its name in /tmp, which the labs that run at the same time share.
+        location = ("--repository", str(repository), "--stanza", f"db{os.getpid()}")
+        cluster.hasys("postgresql", "backup", "setup", "db", *location, *schedule, timeout=120)
         result.back_up()
         yield result
