@@ -655,7 +655,7 @@ _REASONS = (
         "event names the parameters and files, but no values.",
     ),
     EventReason(
-        "SettingsOverridden", N, "hasys undid ALTER SYSTEM for {resource} on {node}: {cause}",
+        "SettingsOverridden", N, "ALTER SYSTEM was undone for {resource} on {node}: {cause}",
         meaning="hasys must control these parameters, so it removed them from postgresql.auto.conf. The command "
         "'hasys postgresql config show' lists the values that hasys sets, with the reasons.",
     ),
