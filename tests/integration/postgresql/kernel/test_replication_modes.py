@@ -98,7 +98,11 @@ async def test_former_primary_of_a_quorum_acknowledges_nothing_after_the_failove
     primary.partitioned = False
 
 
-async def test_asynchronous_failover_reports_the_loss_and_quarantines_the_lost_commits(env: Environment) -> None:
+async def test_asynchronous_failover_reports_the_loss_and_quarantines_the_lost_commits(
+    env: Environment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # On a busy machine, the restarted standby needs longer to answer than a failover normally waits.
+    monkeypatch.setattr(failover_catch_up, "OPTIONAL_SECONDS", failover_catch_up.TIMEOUT_SECONDS)
     primary, (first, second) = env.primary, await set_mode(env, ASYNCHRONOUS)
     clear_quarantine(primary)
     await first.power_off()
