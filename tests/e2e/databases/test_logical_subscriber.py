@@ -59,7 +59,9 @@ def start_subscriber(machine: Machine, passwords: Path) -> Callable[[str], str]:
         return machine.run(*AS_POSTGRES, "psql", "-qXtAc", statement)
 
     password = passwords.read_text().splitlines()[0].rpartition(":")[2]
-    source = f"host={VIP} user=postgres dbname=postgres password={password} tcp_user_timeout=2000"
+    # Only a keepalive ends a login that a move has interrupted. wal_receiver_timeout applies once streaming has begun.
+    timeouts = "tcp_user_timeout=2000 keepalives_idle=1 keepalives_interval=1"
+    source = f"host={VIP} user=postgres dbname=postgres password={password} {timeouts}"
     options = " with (failover = true)" if DEFAULT_VERSION >= NATIVE_SYNC_VERSION else ""
     run_sql("create table t (n int primary key)")
     run_sql(f"create subscription changes connection '{source}' publication everything{options}")
@@ -117,16 +119,22 @@ def test_subscriber_misses_no_change_across_random_switchovers_and_failovers() -
         on_subscriber("alter subscription changes enable")
         acknowledged, committed = writer.confirmed(), set(map(int, writer.ask("select n from t").split()))
         writer.ask("insert into t values (-1)")
-        until(lambda: on_subscriber("select n from t where n = -1").strip(), 120, "the subscriber to catch up")
+        try:
+            until(lambda: on_subscriber("select n from t where n = -1").strip(), 120, "the last row", every=0.5)
+        except TimeoutError as e:
+            e.add_note(lab.client.run("tail", "-n", "30", f"/var/log/postgresql/postgresql-{DEFAULT_VERSION}-main.log"))
+            e.add_note(cluster.hasys("postgresql", "slots", "db"))
+            raise
+        finally:
+            events = cluster.hasys("events", "db", "--limit", "5000")
+            print("\n".join(line for line in events.splitlines() if "Slot" in line))
         received = set(map(int, on_subscriber("select n from t").split()))
         published = set(map(int, writer.ask("select n from t").split()))
-        events = cluster.hasys("events", "db", "--limit", "5000")
         missed = (acknowledged | committed) - received
         print(
             f"{dict(counts)}: {len(acknowledged)} acknowledged, {len(missed)} missed, {len(received - published)} extra"
         )
         assert not missed
-        print("\n".join(line for line in events.splitlines() if "Slot" in line))
         assert "SlotsLost" not in events
         assert "SlotConsumerAtRisk" not in events
         assert received <= published or (DEFAULT_VERSION < NATIVE_SYNC_VERSION and "SlotConsumerAhead" in events)
