@@ -65,8 +65,8 @@ def _list_sockets(kernel: Netlink, bytecode: bytes) -> list[bytes]:
     sockets = []
     for family in (socket.AF_INET, socket.AF_INET6):  # Dual-stack sockets are listed as AF_INET6.
         request = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, bytes(48)) + bytecode
-        for reply in kernel.dump(SOCK_DIAG_BY_FAMILY, request):
-            sockets.append(_DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, reply[_SOCKET_ID]))
+        socket_ids = [reply[_SOCKET_ID] for reply in kernel.dump(SOCK_DIAG_BY_FAMILY, request)]
+        sockets += [_DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, socket_id) for socket_id in socket_ids]
     return sockets
 
 
