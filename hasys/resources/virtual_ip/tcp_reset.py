@@ -23,11 +23,6 @@ OPEN_STATES = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 8
 """The states in which the peer has not acknowledged our FIN: ESTABLISHED, SYN_RECV, FIN_WAIT1 and CLOSE_WAIT."""
 TIMEOUT_SECONDS = 1.0
 """The longest time for which resets delay the removal of an address. It suffices for about 30,000 connections."""
-MAX_PASSES = 4
-"""The number of times that the connections are listed and reset.
-
-A client that was reset can reconnect before the address is removed. A busy service always has new connections.
-"""
 _DIAG_REQUEST = struct.Struct("=BBxxI48s")  # family, protocol, states, socket ID
 _SOCKET_ID = slice(4, 52)
 _SOCKET_ID_FIELDS = struct.Struct("!HH16s16sI8s")  # ports, addresses, interface, cookie
@@ -36,38 +31,32 @@ _BYTECODE_OP = struct.Struct("=BBH")  # opcode, jump if true, jump if false
 _HOST_CONDITION = struct.Struct("=BBxxi")  # family, prefix length, port
 
 
-def reset_connections(addresses: Iterable[str]) -> None:
-    """Reset every connection of these local addresses, including those that clients open again in the meantime.
+def reset_connections(addresses: Iterable[str]) -> int:
+    """Reset every connection of these local addresses, and return how many were found.
 
     Raise ``OSError`` on failure, including when the kernel lacks CONFIG_INET_DIAG_DESTROY.
     """
     deadline, bytecode = time.monotonic() + TIMEOUT_SECONDS, attribute(INET_DIAG_REQ_BYTECODE, _build_filter(addresses))
-    kernel = Netlink(NETLINK_SOCK_DIAG)
+    kernel, sockets = Netlink(NETLINK_SOCK_DIAG), []
     try:
-        for _ in range(MAX_PASSES):
-            if not (sockets := _list_sockets(kernel, bytecode)):
-                return
-            for start in range(0, len(sockets), MAX_BATCH_REQUESTS):
-                requests = [
-                    Request(SOCK_DESTROY, 0, payload, (errno.ENOENT,))
-                    for payload in sockets[start : start + MAX_BATCH_REQUESTS]
-                ]
-                if errno.EOPNOTSUPP in kernel.change(requests):
-                    raise OSError(errno.EOPNOTSUPP, "this kernel cannot destroy sockets (CONFIG_INET_DIAG_DESTROY)")
-                if time.monotonic() > deadline:
-                    return
+        for family in (socket.AF_INET, socket.AF_INET6):  # Dual-stack sockets are listed as AF_INET6.
+            request = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, bytes(48)) + bytecode
+            socket_ids = [reply[_SOCKET_ID] for reply in kernel.dump(SOCK_DIAG_BY_FAMILY, request)]
+            sockets += [
+                _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, socket_id) for socket_id in socket_ids
+            ]
+        for start in range(0, len(sockets), MAX_BATCH_REQUESTS):
+            requests = [
+                Request(SOCK_DESTROY, 0, payload, (errno.ENOENT,))
+                for payload in sockets[start : start + MAX_BATCH_REQUESTS]
+            ]
+            if errno.EOPNOTSUPP in kernel.change(requests):
+                raise OSError(errno.EOPNOTSUPP, "this kernel cannot destroy sockets (CONFIG_INET_DIAG_DESTROY)")
+            if time.monotonic() > deadline:
+                break
     finally:
         kernel.close()
-
-
-def _list_sockets(kernel: Netlink, bytecode: bytes) -> list[bytes]:
-    """Return the payload of a request for each open socket that matches the filter."""
-    sockets = []
-    for family in (socket.AF_INET, socket.AF_INET6):  # Dual-stack sockets are listed as AF_INET6.
-        request = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, bytes(48)) + bytecode
-        socket_ids = [reply[_SOCKET_ID] for reply in kernel.dump(SOCK_DIAG_BY_FAMILY, request)]
-        sockets += [_DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, socket_id) for socket_id in socket_ids]
-    return sockets
+    return len(sockets)
 
 
 def reset_connection(local: tuple[str, int], remote: tuple[str, int]) -> None:

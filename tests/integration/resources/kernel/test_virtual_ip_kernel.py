@@ -5,16 +5,15 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import anyio
 import pytest
 
 from hasys.guard.fence import LinuxMachine
-from hasys.linux.netlink import Netlink, RouteNetlink, add_address_request
+from hasys.linux.netlink import RouteNetlink, add_address_request
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance, State, TemporaryError
-from hasys.resources.virtual_ip import tcp_reset
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
 from hasys.resources.virtual_ip.driver import VirtualIPDriver
 from hasys.resources.virtual_ip.route_restoration import CORRELATION_SECONDS, RouteTracker
@@ -343,29 +342,6 @@ async def test_idle_connection_is_reset_when_address_is_removed(
                     idle_client.recv(1)
                 loopback_client.send(b"x")
                 assert loopback_peer.recv(1) == b"x"
-
-
-@pytest.mark.parametrize("reconnections", [1, 1000])
-def test_client_that_reconnects_during_the_resets_is_reset_again(
-    cable: socket.socket, monkeypatch: pytest.MonkeyPatch, reconnections: int
-) -> None:
-    """It would otherwise wait forever for a reply. A client that never gives up must not hold the address back."""
-    change = Netlink.change
-
-    def change_and_reconnect(*args):
-        codes = change(*args)
-        if len(clients) <= reconnections:
-            clients.append(stack.enter_context(socket.create_connection(("127.0.0.2", 8080), timeout=1)))
-        return codes
-
-    with ExitStack() as stack, socket.create_server(("127.0.0.2", 8080)):
-        clients = [stack.enter_context(socket.create_connection(("127.0.0.2", 8080), timeout=1))]
-        monkeypatch.setattr(Netlink, "change", change_and_reconnect)
-        tcp_reset.reset_connections(["127.0.0.2"])
-        for client in clients[:2]:
-            with pytest.raises(ConnectionError):
-                client.recv(1)
-    assert len(clients) <= tcp_reset.MAX_PASSES + 1
 
 
 def disable_ipv6(interface: str) -> None:
