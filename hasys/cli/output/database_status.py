@@ -45,7 +45,7 @@ def render_database(group: api.GroupView, resource: api.ResourceView) -> list[Re
 
 def database_argument(group: api.GroupView, resource: api.ResourceView) -> str:
     """Return the shortest name by which a ``hasys postgresql`` command finds a database."""
-    is_only = sum(other.kind == "PostgreSQL" for other in group.resources) == 1
+    is_only = sum(other.kind == resource.kind for other in group.resources) == 1
     return group.name if is_only else f"{group.name}/{resource.name}"
 
 
