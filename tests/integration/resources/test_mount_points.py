@@ -31,13 +31,14 @@ def test_container_that_could_bypass_worker_is_reported(
     (tmp_path / "data/part").mkdir(parents=True)
     (tmp_path / "inside").mkdir()
     data = str(tmp_path / "data")
-    script = f"mount -o bind,{options} {data}{subpath} {tmp_path}/inside && echo ready && exec sleep 60"
+    # The shell waits in a built-in command, so the name of the process is the same before and after "ready".
+    script = f"mount -o bind,{options} {data}{subpath} {tmp_path}/inside && echo ready && read line"
     argv = ["unshare", "--mount", "--propagation", "private", "sh", "-c", script]
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as container:
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as container:
         assert container.stdout is not None
         try:
             assert container.stdout.readline() == "ready\n"
-            message = english("directory_bypass.in_container", path=data, processes=f"process {container.pid} (sleep)")
+            message = english("directory_bypass.in_container", path=data, processes=f"process {container.pid} (sh)")
             assert mount_points.describe_bypassing_writers([data]) == (message if reported else "")
         finally:
             container.kill()
