@@ -23,7 +23,7 @@ API_PORT, RAFT_PORT, LEASE_PORT = 7411, 7412, 7413
 HEALTH_PORT = 7415
 """The default port of the health endpoint, if node.yaml enables it."""
 
-SAFE, ARBITER, ALONE_ALLOWED = "safe", "arbiter", "alone-allowed"
+SAFE, GATEWAY, ARBITER, ALONE_ALLOWED = "safe", "gateway", "arbiter", "alone-allowed"
 POLICIES = (SAFE, ARBITER, ALONE_ALLOWED)
 """The policies for two nodes without a third voter that lose contact with each other. See docs/guides/two-nodes.md."""
 TAKEOVER_POLICIES = (ARBITER, ALONE_ALLOWED)
