@@ -17,7 +17,7 @@ import click
 
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
-from hasys.config import ARBITER, POLICIES, Member
+from hasys.config import ARBITER, GATEWAY, POLICIES, Member
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES
@@ -27,6 +27,7 @@ from hasys.node.init_validation import (
     check_arbiter_path,
     check_dns_label,
     check_members,
+    check_router_option,
     parse_member,
     plan_cluster,
 )
@@ -37,6 +38,7 @@ _POLICY_SUMMARIES = {
     "safe": msg(
         "init_prompt.policy_safe", "losing a node stops nothing and starts nothing; an operator moves its groups"
     ),
+    "gateway": msg("init_prompt.policy_gateway", "the router decides which node continues without the other"),
     "arbiter": msg(
         "init_prompt.policy_arbiter", "a lock on a shared disk decides which node continues without the other"
     ),
@@ -72,6 +74,7 @@ class InitOptions:
     policy: str = ""
     arbiter: str = ""
     out: Path | None = None
+    router: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +111,12 @@ def prompt_for_cluster(
     """
     if any(m.runs_groups for m in options.members):
         plan_cluster(
-            options.cluster or "demo", options.members, options.profile or "default", options.policy, options.arbiter
+            options.cluster or "demo",
+            options.members,
+            options.profile or "default",
+            options.policy,
+            options.arbiter,
+            router=options.router,
         )
     print_message(
         msg(
@@ -123,8 +131,9 @@ def prompt_for_cluster(
     members = options.members if any(m.runs_groups for m in options.members) else _prompt_members(options.members)
     policy = options.policy or _prompt_two_node_policy(members)
     arbiter = options.arbiter or _prompt_arbiter(policy)
+    router = options.router or _prompt_router(policy, members)
     profile = options.profile or _prompt_timing_profile()
-    plan = plan_cluster(cluster, members, profile, policy, arbiter)
+    plan = plan_cluster(cluster, members, profile, policy, arbiter, router=router)
     first_group = _prompt_first_group(members)
 
     def validate_directory(directory: Path) -> Path:
@@ -262,6 +271,14 @@ def _prompt_arbiter(policy: str) -> str:
     return _prompt_until_valid(
         msg("init_prompt.arbiter_path", "Path of the disk, such as /dev/disk/by-id/..."),
         lambda path: check_arbiter_path(policy, path),
+    )
+
+
+def _prompt_router(policy: str, members: Sequence[Member]) -> str:
+    if policy != GATEWAY:
+        return ""
+    return _prompt_until_valid(
+        msg("init_prompt.router", "Address of the router"), lambda text: check_router_option(policy, text, members)
     )
 
 

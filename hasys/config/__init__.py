@@ -6,7 +6,9 @@ and placement, is a replicated object.
 
 from __future__ import annotations
 
+import ipaddress
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,9 +26,9 @@ HEALTH_PORT = 7415
 """The default port of the health endpoint, if node.yaml enables it."""
 
 SAFE, GATEWAY, ARBITER, ALONE_ALLOWED = "safe", "gateway", "arbiter", "alone-allowed"
-POLICIES = (SAFE, ARBITER, ALONE_ALLOWED)
+POLICIES = (SAFE, GATEWAY, ARBITER, ALONE_ALLOWED)
 """The policies for two nodes without a third voter that lose contact with each other. See docs/guides/two-nodes.md."""
-TAKEOVER_POLICIES = (ARBITER, ALONE_ALLOWED)
+TAKEOVER_POLICIES = (GATEWAY, ARBITER, ALONE_ALLOWED)
 """The policies under which a node may take over a group without its peer."""
 WATCHDOG_MODES = ("off", "auto", "required")
 """How a node uses its machine's watchdog: never, if there is one, or as a requirement (docs/guides/fencing.md)."""
@@ -194,6 +196,8 @@ class NodeConfig:
     """
     arbiter: Path | None = None
     """Under the arbiter policy, the disk that both nodes write to."""
+    router: str = ""
+    """Under the gateway policy, the IPv4 address of the router through which both guards send their heartbeats."""
     common_start: BootCommand | None = None
     common_stop: NodeCommand | None = None
     """The command that runs when this node shuts down gracefully, after its groups have left."""
@@ -300,3 +304,28 @@ class NodeCommand:
 
     command: tuple[str, ...]
     timeout: float = 60.0
+
+
+def router_address_error(router: str, members: Iterable[Member]) -> str:
+    """Return why ``router`` cannot be the router of these members under the gateway policy, or ""."""
+    try:
+        address = ipaddress.IPv4Address(router)
+    except ValueError:
+        return msg("router.not_ipv4", "{router!r} is not an IPv4 address, such as 10.0.0.254", router=router)
+    if address.is_loopback or address.is_multicast or address.is_unspecified or address.is_reserved:
+        return msg("router.not_unicast", "{router} cannot be the address of a router", router=router)
+    for member in members:
+        if router in member.addresses:
+            return msg(
+                "router.is_member",
+                "{router} belongs to {node}; specify a third device",
+                router=router,
+                node=member.name,
+            )
+        if all(":" in own for own in member.addresses):
+            return msg(
+                "router.member_without_ipv4",
+                "{node} has no IPv4 address; add its address in the router's subnet",
+                node=member.name,
+            )
+    return ""

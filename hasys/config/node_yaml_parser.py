@@ -15,6 +15,7 @@ from hasys.config import (
     API_PORT,
     ARBITER,
     DNS_LABEL,
+    GATEWAY,
     HEALTH_PORT,
     LEASE_PORT,
     POLICIES,
@@ -30,6 +31,7 @@ from hasys.config import (
     NodeCommand,
     NodeConfig,
     WatchdogConfig,
+    router_address_error,
 )
 from hasys.model import telemetry_config
 from hasys.model.coded_messages import concat, msg
@@ -109,7 +111,7 @@ class _ConfigParser:
 
     KEYS = frozenset({
         "cluster", "clusterId", "node", "members", "profile", "timing", "tls", "leaseSecret", "nodeSecret", "dataDir",
-        "runDir", "policy", "arbiter",
+        "runDir", "policy", "arbiter", "router",
         "commonStart", "commonStop", "watchdog", "lastResort", "telemetry", "health", "log", "reboot", "etcd",
     })  # fmt: skip
 
@@ -269,6 +271,26 @@ class _ConfigParser:
             )
         return Member(name, role, tuple(map(str, addresses)), api, raft, lease, site, copies)
 
+    def parse_router(self, members: tuple[Member, ...]) -> str:
+        if self.raw.get("policy") != GATEWAY:
+            if "router" in self.raw:
+                self.refuse(
+                    "router", msg("node_config.router_unused", "applies only to policy gateway; remove this field")
+                )
+            return ""
+        if "router" not in self.raw:
+            self.refuse(
+                "router",
+                msg(
+                    "node_config.router_required",
+                    "policy gateway requires the address of the router, such as router: 10.0.0.254",
+                ),
+            )
+        router = self.parse_string(self.raw, "router", "router")
+        if error := router_address_error(router, members):
+            self.refuse("router", error)
+        return router
+
     def policy(self, members: tuple[Member, ...]) -> str:
         if "policy" not in self.raw:
             return ""
@@ -346,6 +368,7 @@ class _ConfigParser:
             run_dir=Path(self.parse_string(self.raw, "runDir", "runDir", f"/run/hasys/{cluster}-{name}")),
             policy=self.policy(members),
             arbiter=self.parse_arbiter(),
+            router=self.parse_router(members),
             common_start=self.parse_common_start(),
             common_stop=self.parse_node_command("commonStop", "5m"),
             watchdog=self.parse_watchdog(timing.ttl),

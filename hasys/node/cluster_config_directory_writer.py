@@ -131,6 +131,7 @@ def write_member_dir(
         "timing": {key: format_seconds(value) for key, (_, value) in timing_settings(PROFILES[plan.profile]).items()},
         **({"policy": plan.policy} if plan.policy else {}),
         **({"arbiter": plan.arbiter} if plan.arbiter else {}),
+        **({"router": plan.router} if plan.router else {}),
         "members": [_member_settings(m) for m in _members_for_node_config(member, plan)],
         "tls": {"ca": "ca.crt", "certificate": "node.crt", "key": "node.key"},
         **({"leaseSecret": "lease.secret"} if member.has_store else {}),

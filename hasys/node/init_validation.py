@@ -12,14 +12,16 @@ from hasys.config import (
     API_PORT,
     ARBITER,
     DNS_LABEL,
+    GATEWAY,
     LEASE_PORT,
     POLICIES,
     RAFT_PORT,
     SMALL_CLUSTER_MEMBERS,
     Member,
     endpoint,
+    router_address_error,
 )
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES
 from hasys.node.etcd_settings import EtcdAccess
@@ -42,6 +44,8 @@ class ClusterPlan:
     """The path of the disk for the ``arbiter`` policy, which is the same on both nodes."""
     etcd: EtcdAccess | None = None
     """The etcd that holds the cluster state, or None if the members hold it themselves."""
+    router: str = ""
+    """The address of the router for the ``gateway`` policy."""
 
     @property
     def voters(self) -> tuple[Member, ...]:
@@ -55,6 +59,7 @@ def plan_cluster(
     policy: str = "",
     arbiter: str = "",
     etcd: EtcdAccess | None = None,
+    router: str = "",
 ) -> ClusterPlan:
     """Validate the members and settings of a new cluster, and return its plan with a new cluster ID.
 
@@ -82,6 +87,7 @@ def plan_cluster(
         profile,
         _resolve_two_node_policy(members, policy),
         check_arbiter_path(policy, arbiter),
+        router=check_router_option(policy, router, members),
     )
 
 
@@ -341,6 +347,31 @@ def check_arbiter_path(policy: str, arbiter: str) -> str:
             )
         )
     return arbiter
+
+
+def check_router_option(policy: str, router: str, members: Sequence[Member]) -> str:
+    """Return the router's address after checking that it is valid and is given exactly for the ``gateway`` policy.
+
+    Raises :class:`ConfigRefused`.
+    """
+    if policy == GATEWAY and not router:
+        raise ConfigRefused(
+            msg(
+                "init.router_required",
+                "--policy gateway requires a router in the subnet of both nodes; add --router ADDRESS",
+            )
+        )
+    if router and policy != GATEWAY:
+        raise ConfigRefused(
+            msg(
+                "init.router_without_policy",
+                "--router {router} requires --policy gateway; add that option, or omit --router",
+                router=router,
+            )
+        )
+    if router and (error := router_address_error(router, members)):
+        raise ConfigRefused(concat("--router: ", error))
+    return router
 
 
 def _check_voter_topology(members: Sequence[Member]) -> None:

@@ -75,7 +75,11 @@ def create_member_dir(
     plan = ClusterPlan(cluster_name, membership.cluster_id, (*others, new.member), "default")
     if local_config is not None:
         plan = dataclasses.replace(
-            plan, profile=local_config.profile, policy=local_config.policy, arbiter=str(local_config.arbiter or "")
+            plan,
+            profile=local_config.profile,
+            policy=local_config.policy,
+            arbiter=str(local_config.arbiter or ""),
+            router=local_config.router,
         )
     etcd = next((config.etcd for config in map(load, config_files) if config.etcd is not None), None)
     if etcd is not None:

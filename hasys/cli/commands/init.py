@@ -17,7 +17,7 @@ from hasys.api.join.token import JOIN_PORT
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE
+from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, POLICIES, SAFE
 from hasys.model.coded_messages import msg
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
@@ -38,6 +38,10 @@ from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 
 _POLICY_NOTICES = {
     SAFE: msg("cli_init.policy_safe", "the groups of a lost node do not fail over automatically"),
+    GATEWAY: msg(
+        "cli_init.policy_gateway",
+        "the router decides which node continues; 'hasys doctor' tests the router on each node",
+    ),
     ARBITER: msg(
         "cli_init.policy_arbiter",
         "a lock on a shared disk decides which node continues; 'hasys doctor' checks the disk on each node",
@@ -85,8 +89,15 @@ _POLICY_NOTICES = {
     default="",
     shell_complete=lambda _context, _parameter, text: [p for p in POLICIES if p.startswith(text)],
     help="What two nodes without a witness do when they lose contact. safe (default): the Active keeps "
-    "serving, and a takeover needs an operator's command. arbiter: a lock on a shared disk decides. "
-    "alone-allowed: the Standby takes over, so both nodes serve if only the link between them has failed.",
+    "serving, and a takeover needs an operator's command. gateway: the router decides. arbiter: a lock on a shared "
+    "disk decides. alone-allowed: the Standby takes over, so both nodes serve if only the link between them has "
+    "failed.",
+)
+@click.option(
+    "--router",
+    metavar="ADDRESS",
+    default="",
+    help="IPv4 address of the router for --policy gateway. It must be in the subnet of both nodes.",
 )
 @click.option(
     "--arbiter",
@@ -135,6 +146,7 @@ def init(
     sites: Sequence[str],
     profile: str | None,
     policy: str,
+    router: str,
     arbiter: str,
     store: str,
     etcd_servers: Sequence[str],
@@ -175,7 +187,7 @@ def init(
             msg("cli_init.etcd_options_need_store", "--etcd and its file options require --store etcd")
         )
     if cluster and (nodes or observers) and (out is not None or os.geteuid() == 0):
-        plan, first_group = plan_cluster(cluster, members, profile or "default", policy, arbiter, etcd), None
+        plan, first_group = plan_cluster(cluster, members, profile or "default", policy, arbiter, etcd, router), None
         if out is None:
             require_local_member(plan)
         start = start if start is not None or out is None else False
@@ -184,7 +196,7 @@ def init(
     elif _is_interactive() and etcd is None:
         from hasys.cli.init_prompts import InitOptions, prompt_for_cluster
 
-        options = InitOptions(cluster, tuple(members), profile, policy, arbiter, out)
+        options = InitOptions(cluster, tuple(members), profile, policy, arbiter, out, router)
         plan, out, first_group = prompt_for_cluster(options, check_directories_absent)
     else:
         raise click.UsageError(

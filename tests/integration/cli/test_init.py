@@ -187,6 +187,11 @@ def test_cluster_with_three_voters_has_no_policy(cluster_dir: Path) -> None:
             {},
         ),
         (["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--policy", "arbiter"], "init.arbiter_required", {}),
+        ([*TWO_NODES, "--router", "10.0.0.254"], "init.router_without_policy", {}),
+        ([*TWO_NODES, "--policy", "gateway"], "init.router_required", {}),
+        ([*TWO_NODES, "--policy", "gateway", "--router", "fd00::1"], "router.not_ipv4", {}),
+        ([*TWO_NODES, "--policy", "gateway", "--router", "127.0.0.9"], "router.not_unicast", {}),
+        ([*TWO_NODES, "--policy", "gateway", "--router", "10.0.0.2"], "router.is_member", {"node": "n2"}),
         ([*TWO_NODES, "--arbiter", "/dev/sdx"], "init.arbiter_without_policy", {}),
         ([*TWO_NODES, "--policy", "arbiter", "--arbiter", "sdx"], "init.arbiter_not_absolute", {}),
         (
