@@ -100,6 +100,11 @@ def group_key(group: str) -> bytes:
     return _name_hash(group)[:7]
 
 
+def is_echo(data: bytes) -> bool:
+    """Return whether a datagram claims to be an echo. This does not verify it."""
+    return len(data) >= _HEADER.size and data[_HEADER.size - 1] == _ECHO_KIND
+
+
 def _name_hash(name: str) -> bytes:
     return hashlib.sha256(name.encode()).digest()[:8]
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from hasys.config import Member, NodeConfig
-from hasys.lease import connectivity_probe, wire
+from hasys.lease import connectivity_probe, gateway_wire, wire
 from hasys.lease.assignments import Assignments
 from hasys.lease.grantor import Grantor
 from hasys.lease.leader_view_of_guards import NodeFacts
@@ -197,6 +197,8 @@ class LeaseServer:
             return
         if datagram[:4] == connectivity_probe.MAGIC:
             self._on_probe(datagram, route, address)
+            return
+        if datagram[:4] == gateway_wire.MAGIC:  # The guard has already received it on its packet socket.
             return
         message = wire.decode(datagram, self.config.cluster_id, self._get_node_key)
         peer = self._peers[message.node]
