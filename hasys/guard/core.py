@@ -22,6 +22,7 @@ from hasys.guard.event_loop import Timer
 from hasys.guard.fence import FenceJob, describe_leftover, present_entries
 from hasys.guard.fence_plan_entries import Address, AnyAddress, RelayEntry
 from hasys.guard.fence_tracker import FenceTracker
+from hasys.guard.gateway import Gateway
 from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.ownership_tokens import TokenStore
 from hasys.guard.protocol import Plan, StoreEndpoint
@@ -65,7 +66,7 @@ class Guard:
         self.filters = FilterController(deps, self.state)
         self.overrides = OverrideManager(self.state, holder, deps.push)
         locks = None if deps.arbiter is None else ArbiterLocks(holder, up_to_date=persistent.up_to_date)
-        self.takeover = TwoNodeTakeover(self.state, holder, locks)
+        self.takeover = TwoNodeTakeover(self.state, holder, locks, deps.gateway.rights if deps.gateway else None)
         self.fences = FenceTracker(
             deps, self.state, fence_jobs, self.crash_log, self.overrides, self._block_groups, self._on_fenced
         )  # fmt: skip
@@ -76,6 +77,9 @@ class Guard:
         self.arbiter: Arbiter | None = None
         if deps.arbiter is not None and locks is not None:
             self.arbiter = Arbiter(locks, deps.arbiter, loop, self._on_arbiter_round)
+        self.gateway: Gateway | None = None
+        if deps.gateway is not None:
+            self.gateway = Gateway(deps.gateway, deps.sockets, loop, self.counts, self._on_gateway_step)
         self.agent_connected = False
         self.agent_seen_at = deps.clock()
         """When the agent last showed that it is responsive."""
@@ -123,6 +127,8 @@ class Guard:
         self.store_prober.start()
         if self.arbiter is not None:
             self.arbiter.start()
+        if self.gateway is not None:
+            self.gateway.start()
 
     def now(self) -> float:
         return self.deps.clock()
@@ -202,6 +208,7 @@ class Guard:
             "; ", filter(None, (*self.state.problems.values(), self.deps.watchdog.hold_refusal_reason, *stuck))
         )
         agent_responsive = self.agent_connected and self.now() - self.agent_seen_at < self.deps.agent_grace / 2
+        tiebreaker = self.arbiter or self.gateway
         return GuardHealth(
             armed=not message,
             watchdog=self.deps.watchdog.name,
@@ -209,7 +216,7 @@ class Guard:
             agent_connected=self.networks is not None and agent_responsive,
             version=self.deps.version,
             message=join_texts(
-                "; ", filter(None, [message, self.arbiter.error if self.arbiter else "", self._node_problem])
+                "; ", filter(None, [message, tiebreaker.error if tiebreaker else "", self._node_problem])
             ),
             networks=self.networks or (),
             disk_failed=self._node_problem.startswith(DISK_FAILURE_PREFIX)
@@ -351,6 +358,11 @@ class Guard:
         self._take_over_eligible_groups()
         self.tick()
 
+    def _on_gateway_step(self, effects: list[lease.Effect]) -> None:
+        self.apply(effects)
+        if self.gateway is not None and self.gateway.rights.lease.is_peer_excluded:
+            self._take_over_eligible_groups()  # The periodic check would add up to half a second to the outage.
+
     def _take_over_eligible_groups(self) -> None:
         """Take over the groups that the policy allows, provided that the agent, filter and network are healthy."""
         can_serve = self.agent_connected and self.deps.address_filter is not None
@@ -451,6 +463,8 @@ class Guard:
             )
         if farm_epoch := self.filters.buckets.start_quorum_override(group, self.now()):
             return farm_epoch
+        if self.gateway is not None and not by_policy:
+            self.gateway.check_override(group)
         epoch = self.overrides.start(group, epoch, cause, self.now(), by_policy=by_policy)
         self.tick()
         return epoch

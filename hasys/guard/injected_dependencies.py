@@ -13,6 +13,7 @@ from hasys.guard.event_loop import EventLoop
 from hasys.guard.farm.packet_filter_base import FarmFilter
 from hasys.guard.fence import LinuxMachine
 from hasys.guard.fence_plan_entries import Address
+from hasys.guard.gateway import GatewayDependencies
 from hasys.guard.lease_sockets import LeaseSockets
 from hasys.guard.state_file import StateFile
 from hasys.guard.watchdog import WatchdogManager
@@ -67,6 +68,8 @@ class GuardDependencies:
     crash_log_file: CrashLogFile | None = None
     arbiter: ArbiterWorker | None = None
     """The worker for the arbiter disk (``arbiter`` policy only)."""
+    gateway: GatewayDependencies | None = None
+    """The router link and the sole-owner records (``gateway`` policy only)."""
     reset_machine: Callable[[], None] | None = None
     """Starts a reset of this machine and returns immediately, or None if disabled (:mod:`hasys.guard.emergency_reset`).
     """

@@ -106,7 +106,8 @@ class RequestHandler:
             case protocol.Standby(groups):
                 guard.takeover.standbys = groups
             case protocol.SetStandalone(group, standalone):
-                return {"said": guard.arbiter is None or guard.arbiter.set_standalone(group, standalone)}
+                tiebreaker = guard.arbiter or guard.gateway
+                return {"said": tiebreaker is None or tiebreaker.set_standalone(group, standalone)}
             case protocol.ReportServing(group, epoch, ready):
                 guard.set_ready(group, epoch, ready=ready)
             case protocol.AckOverrideReports(serial):
@@ -218,6 +219,7 @@ class RequestHandler:
             "gate": self._filter_status(),
             "tokens": dict(guard.persistent_state.tokens),
             **({"arbiter": guard.arbiter.to_json()} if guard.arbiter is not None else {}),
+            **({"gateway": guard.gateway.to_json()} if guard.gateway is not None else {}),
             "watchdog": parts.watchdog.name,
             "watchdog_missing": parts.watchdog.error,
             "lag_ms": round(parts.loop.lag.max_recent_lag * 1000, 3),

@@ -15,6 +15,7 @@ from hasys.guard.fence_plan_entries import Address
 from hasys.guard.protocol import StandbyGroup
 from hasys.guard.state import GuardState
 from hasys.lease.arbiter_locks import ArbiterLocks
+from hasys.lease.gateway_rights import GatewayRights
 from hasys.lease.holder import LeaseHolder
 from hasys.model.coded_messages import msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
@@ -28,8 +29,10 @@ _DISTANT_PAST = float("-inf")
 class TwoNodeTakeover:
     """Decides which groups to take over. It runs in the guard's thread and does nothing without a takeover policy."""
 
-    def __init__(self, state: GuardState, holder: LeaseHolder, locks: ArbiterLocks | None) -> None:
-        self._state, self._holder, self._locks = state, holder, locks
+    def __init__(
+        self, state: GuardState, holder: LeaseHolder, locks: ArbiterLocks | None, gateway: GatewayRights | None = None
+    ) -> None:
+        self._state, self._holder, self._locks, self._gateway = state, holder, locks, gateway
         self.standbys: Mapping[str, StandbyGroup] = {}
         """The groups that this node would take over."""
         self.suppressed: set[str] = set()
@@ -57,8 +60,15 @@ class TwoNodeTakeover:
         )
         if up_to_date != persistent.up_to_date:
             self._state.save(replace(persistent, up_to_date=up_to_date))
-        if locks is not None:
-            locks.standbys = {group: standby.outlives for group, standby in candidates.items() if can_serve}
+        waits = {group: standby.outlives for group, standby in candidates.items() if can_serve}
+        if self._gateway is not None:
+            self._gateway.standbys = waits
+            groups, reason = (
+                self._gateway.won_groups(now),
+                msg("guard_takeover.peer_silent", "the other node's heartbeats stopped while the router worked"),
+            )
+        elif locks is not None:
+            locks.standbys = waits
             groups, reason = (
                 locks.won_groups(now),
                 msg("guard_takeover.peer_stalled", "the other node stopped writing to the arbiter disk"),
@@ -81,8 +91,8 @@ class TwoNodeTakeover:
 
     def owns_whole_farm(self, farm: str, now: float) -> bool:
         """Return whether the policy gives this node every client of a farm that both nodes serve."""
-        if self._locks is not None:
-            return self._locks.owns_whole_farm(farm, now)
+        if (locks := self._locks or self._gateway) is not None:
+            return locks.owns_whole_farm(farm, now)
         wait = self._holder.isolation_timeout
         peer_unreachable = (
             self._holder.is_isolated(now) and now - max(self._peer_seen_at, self._holder.answered_at) >= wait

@@ -57,6 +57,8 @@ class GroupState(IntFlag):
     """It is the Active, and lets the receiver take the group over."""
     WANTED = 32
     """It is the Standby, and could take the group over."""
+    STANDALONE = 64
+    """Its replica may have acknowledged writes that the receiver's replica lacks."""
 
 
 @dataclass(frozen=True, slots=True)

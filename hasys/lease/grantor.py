@@ -41,6 +41,7 @@ from collections import OrderedDict, deque
 from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 
+from hasys.config import GATEWAY
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.farm_grants import FarmGrantor
 from hasys.lease.group_hold_rules import (
@@ -120,10 +121,14 @@ class GuardRecord:
     grant: Grant | None = None
     """The last grant issued to the guard in this term."""
     granted_t_q: float = 0.0
-    sent: OrderedDict[tuple[str, int], float] = field(default_factory=OrderedDict)
-    """Maps a keep-alive's boot and sequence number to the time (leader's clock) of the first grant that echoed it."""
+    sent: OrderedDict[tuple[str, int], tuple[float, float]] = field(default_factory=OrderedDict)
+    """Maps a keep-alive's boot and sequence number to the time (leader's clock) of the first grant that echoed it, and
+    to the shortest TTL among those grants.
+    """
     report_sent_after: float = -_NEVER
     """A time on the leader's clock after which the guard's newest report in this term is known to have been sent."""
+    confirmed_ttl: float = 0.0
+    """The TTL of the grant that this report confirms."""
 
     def released_epoch(self, boot: str, group: str) -> int:
         return self.released_epochs.get(boot, {}).get(group, -1)
@@ -171,12 +176,13 @@ class GuardRecord:
         if keepalive.confirmed_age is not None:
             self.confirmed_at = now - keepalive.confirmed_age
         if keepalive.confirmed is not None:
-            self.report_sent_after = self.sent.get((boot, keepalive.confirmed[1]), -_NEVER)
+            self.report_sent_after, self.confirmed_ttl = self.sent.get((boot, keepalive.confirmed[1]), (-_NEVER, 0.0))
 
     def record_grant(self, grant: Grant, boot: str, t_q: float, now: float) -> None:
         """Record a grant to this guard. Several grants may answer the same keep-alive."""
         self.grant, self.granted_t_q = grant, t_q
-        self.sent.setdefault((boot, grant.seq), now)
+        first_sent_at, ttl = self.sent.get((boot, grant.seq), (now, grant.ttl))
+        self.sent[boot, grant.seq] = first_sent_at, min(ttl, grant.ttl)
         while len(self.sent) > _MAX_SENT_GRANTS:
             self.sent.popitem(last=False)
 
@@ -716,13 +722,16 @@ class Grantor(PossibleHolders):
         assert self._proof is not None
         if probe or self.freed_by is not ReassignmentCondition.FRESH_REPORT:
             return self._proof.t_q
-        excess = max(0.0, self.timing.ttl - self.report_lifetime)
         report_times = [
-            guard.report_sent_after - excess
+            guard.report_sent_after - max(0.0, self.timing.ttl - self._report_lifetime_of(guard))
             for node, guard in self._guards.items()
             if node != keepalive.node and not (guard.last is not None and self._is_fenced(node, guard.last.boot))
         ]
         return min([self._proof.t_q, *report_times])
+
+    def _report_lifetime_of(self, guard: GuardRecord) -> float:
+        """Return the seconds after its last report for which this guard is certain not to take a group over."""
+        return guard.confirmed_ttl if self.policy == GATEWAY else self.report_lifetime
 
     def _record_grant(self, group: str, node: str, boot: str, epoch: int, t_q: float) -> None:
         expires_at = t_q + add_clock_drift_margin(max(self.timing.ttl, self._post_lease_seconds(group, node)))

@@ -3,7 +3,7 @@
 This table is the single source of these rules. :class:`hasys.lease.holder.LeaseHolder` (in the guard) and
 :class:`hasys.lease.grantor.Grantor` (in the leader) read it, docs/reference/rights.md is generated from it, and the
 simulations check that nothing outside it ever happens. The safety arguments are in docs/development/decisions: 0002
-(grants), 0005 (quorum overrides), 0007 (ownership tokens), and 0011 and 0012 (takeovers).
+(grants), 0005 (quorum overrides), 0007 (ownership tokens), and 0011, 0012 and 0046 (takeovers).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum, Flag, auto
 
-from hasys.config import ALONE_ALLOWED, ARBITER, SAFE
+from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, SAFE
 
 LOCK_LIFETIME_TTLS = 5
 """The lifetime of an arbiter lock, in TTLs.
@@ -33,7 +33,7 @@ class HoldBasis(Enum):
 
 
 class RenewalSource(Flag):
-    """The events that extend a node's right to run a group: a grant, self-renewal or an arbiter disk lock."""
+    """The events that extend a node's right to run a group: a grant, self-renewal, or the lock of a policy."""
 
     GRANTS = auto()
     SELF = auto()
@@ -45,7 +45,10 @@ EXTENSION_DESCRIPTIONS = {
     RenewalSource.SELF: (
         "each keep-alive that is sent, even if unanswered; a quorum override or a takeover only until a leader answers"
     ),
-    RenewalSource.LOCK: "each read of the arbiter disk that shows that this node owns the group's lock",
+    RenewalSource.LOCK: (
+        "the policy's lock: a read of the arbiter that shows that this node owns it, or the pair lease or sole-owner "
+        "record of the gateway policy"
+    ),
 }
 
 
@@ -107,6 +110,17 @@ def _policy_rules(freed_by: ReassignmentCondition, **others: HoldRule) -> Mappin
     }
 
 
+def _lock_policy_rules(takeover_source: str) -> Mapping[HoldBasis, HoldRule]:
+    """Return the rules of a policy under which a node needs a lock to act without a leader."""
+    freed_by = ReassignmentCondition.FRESH_REPORT
+    token_sources = RenewalSource.GRANTS | RenewalSource.LOCK
+    return _policy_rules(
+        freed_by,
+        TOKEN=HoldRule(_OWNERSHIP_SOURCE, token_sources, ExpiryAction.FENCE, ProbeEffect.REVOKE, freed_by),
+        TAKEOVER=HoldRule(takeover_source, RenewalSource.LOCK, ExpiryAction.FENCE, ProbeEffect.IGNORE, freed_by),
+    )
+
+
 _TOKEN_RULE = HoldRule(
     _OWNERSHIP_SOURCE,
     RenewalSource.GRANTS | RenewalSource.SELF,
@@ -128,22 +142,11 @@ RULES_BY_POLICY: Mapping[str, Mapping[HoldBasis, HoldRule]] = {
             ReassignmentCondition.REPORT,
         ),
     ),
-    ARBITER: _policy_rules(
-        ReassignmentCondition.FRESH_REPORT,
-        TOKEN=HoldRule(
-            _OWNERSHIP_SOURCE,
-            RenewalSource.GRANTS | RenewalSource.LOCK,
-            ExpiryAction.FENCE,
-            ProbeEffect.REVOKE,
-            ReassignmentCondition.FRESH_REPORT,
-        ),
-        TAKEOVER=HoldRule(
-            "this node, after it won the lock from the other node, which stopped writing to the arbiter disk",
-            RenewalSource.LOCK,
-            ExpiryAction.FENCE,
-            ProbeEffect.IGNORE,
-            ReassignmentCondition.FRESH_REPORT,
-        ),
+    ARBITER: _lock_policy_rules(
+        "this node, after it won the lock from the other node, which stopped writing to the arbiter disk"
+    ),
+    GATEWAY: _lock_policy_rules(
+        "this node, after the other node offered the group and then fell silent while the router returned every echo"
     ),
 }
 

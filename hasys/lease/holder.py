@@ -16,7 +16,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
+from typing import Protocol
 
+from hasys.config import ARBITER
 from hasys.lease.disk_lock import ClaimTable
 from hasys.lease.group_hold_rules import (
     LOCK_LIFETIME_TTLS,
@@ -61,6 +63,20 @@ REVOKED_BY = "revoked by"
 """The beginning of the cause with which a group is given up because a grant no longer names it."""
 
 
+class GroupLocks(Protocol):
+    """The source of a node's rights without a leader: the arbiter's locks, or the pair lease and its records."""
+
+    @property
+    def claims(self) -> Collection[str]:
+        """The groups that this node has or tries to get."""
+
+    def valid_until(self, group: str) -> float:
+        """Return the time on the local clock until which this node may act for the group."""
+
+    def drop(self, group: str) -> None:
+        """Give up the claim on the group."""
+
+
 class LeaseHolder:
     """Holds the lease of one node.
 
@@ -93,11 +109,12 @@ class LeaseHolder:
         self.fence_budget = timing.fence_budget
         # An override renews itself for ``_renewal_ttl``. Leaders rely on that limit when they wait for it to expire.
         self.ttl = self._seed_ttl = self._renewal_ttl = timing.ttl
+        self.granted_ttl = timing.ttl
+        """The TTL of the newest grant. ``ttl`` is the longest one so far."""
         self.claim_table = ClaimTable(node, LOCK_LIFETIME_TTLS * timing.ttl)
         """This node's claims on the arbiter disk (``arbiter`` policy only)."""
-        self.isolation_timeout = (
-            LOCK_LIFETIME_TTLS if self.is_extended_by(HoldBasis.TOKEN, RenewalSource.LOCK) else ISOLATION_TTLS
-        ) * timing.ttl
+        self.locks: GroupLocks = self.claim_table
+        self.isolation_timeout = (LOCK_LIFETIME_TTLS if policy == ARBITER else ISOLATION_TTLS) * timing.ttl
         """The seconds without a leader after which the groups that this node ran last may start again."""
         self._awake_since: float | None = None  # local clock: the start, or the last missed deadline
         self._newest_grant = (-1, -1)
@@ -175,14 +192,8 @@ class LeaseHolder:
             tuple((g, h.epoch, h.override.self_renewing) for g, h in self._held.items() if h.override is not None),
         )  # fmt: skip
         if self.policy != MAJORITY:
-            held = {group: h.epoch for group, h in self._held.items()}
-            retained = {
-                **dict.fromkeys(self.claim_table.claims, 0),
-                **self._tokens.owned,
-                **held,
-                **self.epochs.fencing,
-            }
-            message = replace(message, retained=tuple(retained.items()), policy=policy_wire_name(self.policy))
+            retained = tuple(self.retained_groups().items())
+            message = replace(message, retained=retained, policy=policy_wire_name(self.policy))
         return message, stores
 
     def self_renew(self, now: float) -> list[Effect]:
@@ -254,6 +265,7 @@ class LeaseHolder:
         if grant.fence_budget > 0:
             self.fence_budget = grant.fence_budget
         self.ttl, self._renewal_ttl = max(self.ttl, grant.ttl), min(self._seed_ttl, grant.ttl)
+        self.granted_ttl = grant.ttl
 
     def _carry_over_to_granted_epochs(self, grant: Grant) -> list[Effect]:
         """Stop self-renewal now that a leader has answered, and move running groups to their newly granted epochs.
@@ -468,7 +480,7 @@ class LeaseHolder:
                 now + self.ttl,
                 now,
             )
-        until = self.claim_table.valid_until(group)
+        until = self.locks.valid_until(group)
         if until - self.fence_budget <= now:
             raise Refused(
                 msg(
@@ -511,7 +523,7 @@ class LeaseHolder:
         """Restart a group whose ownership token this node has."""
         plan = self.epochs.plans.get(group)
         until = (
-            self.claim_table.valid_until(group)
+            self.locks.valid_until(group)
             if self.is_extended_by(HoldBasis.TOKEN, RenewalSource.LOCK)
             else now + self.ttl
         )
@@ -535,7 +547,7 @@ class LeaseHolder:
             if held is not None and held.right is HoldBasis.TOKEN:  # a leader granted the group again meanwhile
                 self._held[group] = replace(held, right=HoldBasis.GRANT)
         if group not in self._tokens.owned:
-            self.claim_table.drop(group)
+            self.locks.drop(group)
 
     # ------------------------------------------------------------------ Queries
     def is_extended_by(self, right: HoldBasis, source: RenewalSource) -> bool:
@@ -545,6 +557,11 @@ class LeaseHolder:
     def is_group_held_or_releasing(self, group: str) -> bool:
         """Return whether the group is held or being fenced here, or its ownership token is being removed."""
         return any(group in groups for groups in (self._held, self.epochs.fencing, self._tokens.dropping))
+
+    def retained_groups(self) -> Mapping[str, int]:
+        """Return the epoch of each group that this node may still act for, or 0 if it has only a claim."""
+        held = {group: h.epoch for group, h in self._held.items()}
+        return {**dict.fromkeys(self.locks.claims, 0), **self._tokens.owned, **held, **self.epochs.fencing}
 
     def tokens(self) -> Mapping[str, int]:
         """Return the ownership tokens that must be on disk."""

@@ -102,6 +102,15 @@ class SetBuckets:
     """The buckets in which no other live node has connections."""
 
 
+@dataclass(frozen=True, slots=True)
+class SplitBrainDetected:
+    """Both nodes are running the group, which the policy should have prevented. ``loser`` is the node that stops."""
+
+    group: str
+    epoch: int
+    loser: str
+
+
 Effect = (
     SetBuckets
     | Permit
@@ -112,4 +121,5 @@ Effect = (
     | OverrideRenewalStopped
     | TokenAcquired
     | TokenDropped
+    | SplitBrainDetected
 )

@@ -73,4 +73,5 @@ def test_every_policy_defines_a_rule_for_each_of_its_rights() -> None:
         "safe": {"grant", "oath", "token"},
         "alone-allowed": {"grant", "oath", "token", "takeover"},
         "arbiter": {"grant", "oath", "token", "takeover"},
+        "gateway": {"grant", "oath", "token", "takeover"},
     }

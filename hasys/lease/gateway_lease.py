@@ -1,0 +1,179 @@
+"""The lease that two guards give each other under the ``gateway`` policy, and the exclusion of a silent peer.
+
+This module implements rules 1 to 4 of docs/development/decisions/0046. It knows nothing about groups and does no I/O:
+the caller passes the time, and sends and receives the datagrams.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from hasys.lease.gateway_wire import NO_ROUTER, Echo, GroupState, Heartbeat
+
+HEARTBEATS_PER_TTL = 8
+SILENCE_TTLS = 5
+"""The number of TTLs without a sign of life after which a node may exclude its peer."""
+ECHO_WINDOW, ECHOES_REQUIRED = 8, 4
+"""An echo extends the lease only if this many of the most recent echoes have returned."""
+_MAX_SENT, _MAX_BOOTS = 128, 8
+_DISTANT_PAST = float("-inf")
+
+
+@dataclass(slots=True)
+class _SentEcho:
+    nonce: int
+    sent_at: float
+    has_returned: bool = False
+
+
+class PairLease:
+    """One guard's side of the heartbeat protocol. ``nonce`` returns 64 unpredictable bits."""
+
+    def __init__(self, ttl: float, nonce: Callable[[], int]) -> None:
+        self.ttl = ttl
+        """The TTL that heartbeats announce. It applies to the lease once the peer has answered."""
+        self.router = NO_ROUTER
+        """The MAC address of the router through which this node sends."""
+        self.until = _DISTANT_PAST
+        """The end of the lease on the local clock."""
+        self.peer: Heartbeat | None = None
+        """The last heartbeat of the peer that was applied."""
+        self.applied_at = _DISTANT_PAST
+        self.answered: Heartbeat | None = None
+        """The last heartbeat of this guard that the peer is known to have applied."""
+        self.is_peer_excluded = False
+        """Whether the peer has been excluded since its last heartbeat was applied."""
+        self.wrong_key_at = _DISTANT_PAST
+        """When a heartbeat of the peer last failed verification."""
+        self._nonce = nonce
+        self._boot, self._seq, self._quoted = nonce(), 0, 0
+        self._sent: OrderedDict[int, tuple[float, Heartbeat]] = OrderedDict()
+        self._newest_seqs: OrderedDict[int, int] = OrderedDict()
+        """The newest sequence number that was received from each boot of the peer."""
+        self._silence, self._silence_ends_at = 0.0, _DISTANT_PAST
+        self._echoes: deque[_SentEcho] = deque(maxlen=ECHO_WINDOW)
+        self._echoes_complete_since = self._echo_sent_at = _DISTANT_PAST
+
+    @property
+    def interval(self) -> float:
+        """The seconds between two periodic heartbeats. While the TTL changes, the shortest one in use applies."""
+        return min([self.ttl, *(h.ttl for h in (self.peer, self.answered) if h is not None)]) / HEARTBEATS_PER_TTL
+
+    def has_echoes(self, now: float) -> bool:
+        """Return whether enough echoes return to keep a lease alive."""
+        return now - self._echo_sent_at < self.ttl
+
+    def is_peer_heard(self, now: float) -> bool:
+        """Return whether a heartbeat of the peer was applied within the last TTL."""
+        return now - self.applied_at < self.ttl
+
+    @property
+    def shares_router(self) -> bool:
+        """Whether both nodes know that they send through the same router."""
+        return all(h is not None and h.router == self.router != NO_ROUTER for h in (self.peer, self.answered))
+
+    # ------------------------------------------------------------------ Heartbeats
+    def next_heartbeat(self, now: float, groups: Mapping[bytes, GroupState], *, is_truncated: bool) -> Heartbeat:
+        """Return the next heartbeat. Read ``now`` before it is sent."""
+        self._seq += 1
+        heartbeat = Heartbeat(
+            self._boot, self._seq, self._nonce(), self._quoted, self.peer.nonce if self.peer else 0, self.ttl,
+            self.router, self.until > now, self.has_echoes(now), groups, is_truncated,
+        )  # fmt: skip
+        self._sent[heartbeat.nonce] = now, heartbeat
+        if len(self._sent) > _MAX_SENT:
+            self._sent.popitem(last=False)
+        return heartbeat
+
+    def is_new(self, heartbeat: Heartbeat) -> bool:
+        """Return whether the heartbeat is neither a duplicate nor older than another one of the same boot."""
+        return heartbeat.seq > self._newest_seqs.get(heartbeat.boot, 0)
+
+    def on_heartbeat(self, heartbeat: Heartbeat, now: float) -> bool:
+        """Process a verified heartbeat of the peer, and return whether it was applied."""
+        if not self.is_new(heartbeat):
+            return False
+        self._newest_seqs[heartbeat.boot], self._quoted = heartbeat.seq, heartbeat.nonce
+        self._newest_seqs.move_to_end(heartbeat.boot)
+        if len(self._newest_seqs) > _MAX_BOOTS:
+            self._newest_seqs.popitem(last=False)
+        is_current = self._is_current(heartbeat, now)
+        if self._is_sign_of_life(heartbeat, is_current=is_current):
+            self._restart_silence(now, heartbeat.ttl)
+        if not is_current:
+            return False
+        self.peer, self.applied_at, self.is_peer_excluded = heartbeat, now, False
+        if heartbeat.answered in self._sent:
+            sent_at, self.answered = self._sent[heartbeat.answered]
+            self._on_answer(sent_at + self.answered.ttl)
+        return True
+
+    def on_wrong_key(self, now: float) -> None:
+        """Record a heartbeat of the peer that cannot be verified. The peer is alive, and may have a lease."""
+        self.wrong_key_at = now
+        self._restart_silence(now, self.ttl)
+
+    def _is_current(self, heartbeat: Heartbeat, now: float) -> bool:
+        """Return whether the heartbeat was sent within the last TTL, and after every heartbeat applied so far."""
+        quoted_at = self._sent[heartbeat.quoted][0] if heartbeat.quoted in self._sent else _DISTANT_PAST
+        # Boots have no order. One that has received a heartbeat sent since the last application is the later one.
+        is_later = self.peer is None or self.peer.boot == heartbeat.boot or quoted_at > self.applied_at
+        return is_later and now - quoted_at <= self.ttl
+
+    def _is_sign_of_life(self, heartbeat: Heartbeat, *, is_current: bool) -> bool:
+        """Return False for a peer that sends but does not receive, because its lease has ended and stays so."""
+        return is_current or heartbeat.has_lease
+
+    def _on_answer(self, until: float) -> None:
+        self.until = max(self.until, until)
+
+    def _restart_silence(self, now: float, peer_ttl: float) -> None:
+        silence = SILENCE_TTLS * max(self.ttl, peer_ttl)
+        if now + silence > self._silence_ends_at:
+            self._silence, self._silence_ends_at = silence, now + silence
+
+    # ------------------------------------------------------------------ Echoes
+    def next_echo(self, now: float) -> Echo:
+        """Return the echo that follows a periodic heartbeat. It must not be sent unless that heartbeat was."""
+        self._echoes.append(_SentEcho(self._nonce(), now))
+        return Echo(self._echoes[-1].nonce)
+
+    def on_echo(self, echo: Echo, now: float) -> bool:
+        """Process a verified echo, and return whether the peer is excluded at this moment.
+
+        Only an echo can exclude the peer, because it proves that every datagram that arrived before it has been read.
+        """
+        index = next((i for i, sent in enumerate(self._echoes) if sent.nonce == echo.nonce), None)
+        if index is None or self._echoes[index].has_returned or not self.shares_router:
+            return False
+        sent = self._echoes[index]
+        if now - sent.sent_at > 2 * self.interval:
+            return False
+        sent.has_returned = True
+        previous = self._echoes[index - 1] if index else None
+        if previous is None or not previous.has_returned or sent.sent_at - previous.sent_at > 4 * self.interval:
+            self._echoes_complete_since = max(self._echoes_complete_since, sent.sent_at)
+        if not self._are_enough_echoes_returning():
+            return False
+        self._echo_sent_at = max(self._echo_sent_at, sent.sent_at)
+        excluded = self._has_lease_for_exclusion(now) and self._is_silence_proven(sent.sent_at)
+        self._extend_by_echo(sent.sent_at, now)
+        self.is_peer_excluded |= excluded
+        return excluded
+
+    def _are_enough_echoes_returning(self) -> bool:
+        return sum(sent.has_returned for sent in self._echoes) >= ECHOES_REQUIRED
+
+    def _has_lease_for_exclusion(self, now: float) -> bool:
+        """Return whether the lease is valid. Otherwise the peer may have excluded this node."""
+        return self.until > now
+
+    def _is_silence_proven(self, echo_sent_at: float) -> bool:
+        return echo_sent_at >= max(self._silence_ends_at, self._echoes_complete_since + self._silence)
+
+    def _extend_by_echo(self, sent_at: float, now: float) -> None:
+        """Extend a valid lease. An expired one stays expired, because the peer may have taken over meanwhile."""
+        if self.until > now and self.answered is not None:
+            self.until = max(self.until, sent_at + self.answered.ttl)
