@@ -18,12 +18,13 @@ from contextlib import suppress
 from pathlib import Path
 
 import hasys
-from hasys.config import NodeConfig
+from hasys.config import GATEWAY, NodeConfig
 from hasys.guard import (
     arbiter_disk,
     crash_log,
     emergency_reset,
     filtered_address_list_file,
+    gateway,
     ownership_tokens,
     realtime,
     worker_thread,
@@ -42,11 +43,16 @@ from hasys.guard.netlink_events import NftEvents, RouteEvents
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.nft_elements import INET, NftElements
 from hasys.guard.request_handler import AgentChannel, RequestHandler
+from hasys.guard.router_link import PacketRouterLink
 from hasys.guard.socket_server import SocketServer
 from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.guard.watchdog import WatchdogManager, load_driver
+from hasys.lease.gateway_lease import PairLease
+from hasys.lease.gateway_rights import GatewayRights
+from hasys.lease.gateway_wire import GatewayCodec
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_state import HolderState, PlannedGroup
+from hasys.lease.sole_owner_records import SoleOwnerRecords
 from hasys.lease.wire import parse_secret
 from hasys.linux import cgroup
 from hasys.linux.netlink import RouteNetlink
@@ -134,7 +140,7 @@ class GuardProcess:
             [m.name for m in config.voters],
             config.initial_cluster_timing(),
             f"{boot_id()}.{time.monotonic_ns()}",
-            lambda: int.from_bytes(os.urandom(8), "big"),
+            _nonce,
             holder_state(persistent),
             remaining,
             policy=config.policy,
@@ -174,6 +180,7 @@ class GuardProcess:
             prober=KernelAddressProber(self.route) if config.policy else None,
             peer_addresses=_peer_addresses(config),
             arbiter=arbiter_disk.start_worker(slot, self.loop, self.clock) if slot is not None else None,
+            gateway=self._build_gateway(holder) if config.policy == GATEWAY else None,
             crash_log_file=CrashLogFile(
                 worker_thread.start_file_writer(config.crash_log_file, self.loop),
                 boot_id(),
@@ -190,6 +197,18 @@ class GuardProcess:
             save_filtered=filtered_address_list_file.AddressSaver(
                 worker_thread.start_file_writer(config.data_dir / "gated", self.loop), self.saved_addresses
             ).save,
+        )
+
+    def _build_gateway(self, holder: LeaseHolder) -> gateway.GatewayDependencies:
+        config, path = self.config, self.config.data_dir / gateway.RECORDS_FILE
+        peer = next(member.name for member in config.voters if member.name != config.name)
+        records = SoleOwnerRecords(gateway.load_records(path))
+        return gateway.GatewayDependencies(
+            rights=GatewayRights(holder, peer, PairLease(holder.ttl, _nonce), records, self.clock()),
+            codec=GatewayCodec(config.cluster_id, config.name, peer, parse_secret(config.lease_secret.read_bytes())),
+            link=PacketRouterLink(config, self.loop),
+            router_address=config.router,
+            writer=worker_thread.start_file_writer(path, self.loop),
         )
 
     def run(self) -> None:
@@ -276,6 +295,10 @@ class GuardProcess:
     def _collect_garbage(self) -> None:
         gc.collect()
         self.loop.call_at(self.clock() + GC_INTERVAL_SECONDS, self._collect_garbage)
+
+
+def _nonce() -> int:
+    return int.from_bytes(os.urandom(8), "big")
 
 
 def _peer_addresses(config: NodeConfig) -> dict[str, str]:
