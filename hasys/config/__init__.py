@@ -28,6 +28,8 @@ HEALTH_PORT = 7415
 SAFE, GATEWAY, ARBITER, ALONE_ALLOWED = "safe", "gateway", "arbiter", "alone-allowed"
 POLICIES = (SAFE, GATEWAY, ARBITER, ALONE_ALLOWED)
 """The policies for two nodes without a third voter that lose contact with each other. See docs/guides/two-nodes.md."""
+TIEBREAKER_POLICIES = (GATEWAY, ARBITER)
+"""The policies under which a Standby takes over only if the Active has acknowledged no write without it."""
 TAKEOVER_POLICIES = (GATEWAY, ARBITER, ALONE_ALLOWED)
 """The policies under which a node may take over a group without its peer."""
 WATCHDOG_MODES = ("off", "auto", "required")

@@ -22,7 +22,7 @@ from hasys.api.client.context import targets_of
 from hasys.api.schema.kinds import Ref
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import Machine
-from hasys.config import ARBITER, TAKEOVER_POLICIES, NodeCommand, NodeConfig
+from hasys.config import TAKEOVER_POLICIES, TIEBREAKER_POLICIES, NodeCommand, NodeConfig
 from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.guard import client as guard_client
 from hasys.linux import memory_lock, procfs
@@ -228,13 +228,14 @@ class Agent:
             config.name, self.cache, collector, store.exchange_facts, f"{base_cgroup.path.name}/{GROUPS_DIR}"
         )
         standalone_flag = StandaloneFlag(self.cache, self.guard.set_standalone)
+        has_tiebreaker = config.policy in TIEBREAKER_POLICIES
         two_nodes = TwoNodeContext(
             config.data_dir,
             self.guard.leader_uptime,
             lambda group: self.guard.override_of(group) is not None,
             self.guard.is_automatic_two_node_takeover,
             self.guard.request_permit,
-            standalone_flag.set if config.policy == ARBITER else None,
+            standalone_flag.set if has_tiebreaker else None,
             self.standby_sender.schedule_send,
         )
         self._databases = databases = PostgresReplicaManager(
@@ -273,7 +274,7 @@ class Agent:
                 base_cgroup,
                 self._outputs,
                 lambda group: self.guard.override_of(group) is not None,
-                lambda group: config.policy == ARBITER and self.guard.is_automatic_two_node_takeover(group),
+                lambda group: has_tiebreaker and self.guard.is_automatic_two_node_takeover(group),
                 self.guard.leader_uptime,
                 partial(standalone_flag.set, DIRECTORIES),
                 self.standby_sender.schedule_send,
