@@ -19,6 +19,7 @@ from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
 from hasys.config import ARBITER, GATEWAY, POLICIES, Member
 from hasys.model.coded_messages import concat, msg
+from hasys.model.detection import Detection
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
@@ -75,6 +76,7 @@ class InitOptions:
     arbiter: str = ""
     out: Path | None = None
     router: str = ""
+    detection: Detection | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +135,7 @@ def prompt_for_cluster(
     arbiter = options.arbiter or _prompt_arbiter(policy)
     router = options.router or _prompt_router(policy, members)
     profile = options.profile or _prompt_timing_profile()
-    plan = plan_cluster(cluster, members, profile, policy, arbiter, router=router)
+    plan = plan_cluster(cluster, members, profile, policy, arbiter, router=router).with_detection(options.detection)
     first_group = _prompt_first_group(members)
 
     def validate_directory(directory: Path) -> Path:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
+from hasys.model.detection import Detection
 from hasys.model.errors import Refused
 from hasys.model.telemetry_config import TelemetryConfig
 from hasys.model.timing import LEGACY_PROFILES, Timing
@@ -218,6 +219,8 @@ class NodeConfig:
     """
     timing: Timing | None = None
     """The timing values, or None to use those that the profile's name implies."""
+    detection: Detection | None = None
+    """The setting from which ``hasys init`` derived ``timing``. It is only copied to a new Cluster object."""
     etcd: EtcdConfig | None = None
     """The etcd that stores the state, or None if the members store it themselves."""
 

@@ -35,6 +35,7 @@ from hasys.config import (
 )
 from hasys.model import telemetry_config
 from hasys.model.coded_messages import concat, msg
+from hasys.model.detection import Detection
 from hasys.model.errors import ConfigRefused
 from hasys.model.telemetry_config import TelemetryConfig
 from hasys.model.timing import LEGACY_PROFILES, PROFILES, InvalidTiming, Timing, resolve_profile, timing_settings
@@ -113,6 +114,7 @@ class _ConfigParser:
         "cluster", "clusterId", "node", "members", "profile", "timing", "tls", "leaseSecret", "nodeSecret", "dataDir",
         "runDir", "policy", "arbiter", "router",
         "commonStart", "commonStop", "watchdog", "lastResort", "telemetry", "health", "log", "reboot", "etcd",
+        "detection",
     })  # fmt: skip
 
     def __init__(self, path: Path, raw: Any) -> None:
@@ -386,6 +388,7 @@ class _ConfigParser:
             health=self.parse_health_endpoint(),
             reboot=self.parse_node_command("reboot", "60s"),
             timing=timing,
+            detection=self.parse_detection(),
             etcd=self.parse_etcd(),
         )
         for field, file in (("tls.key", config.key), ("nodeSecret", config.node_secret)):
@@ -408,6 +411,23 @@ class _ConfigParser:
             )
         except InvalidTiming as e:
             raise ConfigRefused(concat(self.path, ": ", e)) from None
+
+    def parse_detection(self) -> Detection | None:
+        raw = self.raw.get("detection")
+        if raw is None:
+            return None
+        misses = raw.get("misses") if isinstance(raw, dict) and set(raw) == {"interval", "misses"} else None
+        if type(misses) is not int or not 0 < misses < 2**32:
+            self.refuse(
+                "detection",
+                msg(
+                    "node_config.invalid_detection",
+                    "expected a mapping such as {example}",
+                    example="{interval: 1s, misses: 3}",
+                ),
+            )
+            return None
+        return Detection(self.seconds(raw, "detection", "interval", ""), misses)
 
     def parse_watchdog(self, ttl: float) -> WatchdogConfig:
         """Parse ``off``, ``auto``, ``required``, or a mapping with ``mode``, ``device``, ``timeout`` and ``driver``."""

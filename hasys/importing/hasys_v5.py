@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from hasys.api.schema import string_formats
@@ -14,6 +15,8 @@ from hasys.importing import shell_variables
 from hasys.importing.result import ImportResult, parse_nodes, to_dns_label
 from hasys.importing.shell_variables import Assignment
 from hasys.model.coded_messages import msg
+from hasys.model.detection import Detection
+from hasys.model.timing import PROFILES, InvalidTiming, format_seconds
 
 _SECONDS_PATTERN = re.compile(r"\d{1,5}(\.\d{1,3})?")
 _DISABLED_VALUES = ("", "0", "n", "no", "off", "none", "false", "disable", "disabled")
@@ -265,7 +268,7 @@ def _pop_address(result: ImportResult, settings: dict[str, Assignment], name: st
 
 
 def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
-    """Choose the profile that is closest to the failure detection time of HA_SYS: interval times missed heartbeats."""
+    """Translate the heartbeat interval and the number of misses of HA_SYS, and choose the closest profile."""
     interval = _find_unique_numeric_setting(settings, _INTERVAL_NAME)
     misses = _find_unique_numeric_setting(settings, _MISS_COUNT_NAME)
     if interval is None or misses is None or interval is misses:  # HB_FAIL_TIME matches both patterns
@@ -290,7 +293,12 @@ def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], 
         profile=profile,
     )
     if options.cluster:
-        result.add_object("Cluster", options.cluster, {"profile": profile})
+        spec: dict[str, object] = {"profile": profile}
+        detection = Detection(float(interval.value), int(float(misses.value)))
+        with suppress(InvalidTiming):  # The profile alone is then the closest setting.
+            detection.derive_timing(PROFILES[profile])
+            spec["detection"] = {"interval": format_seconds(detection.interval), "misses": detection.misses}
+        result.add_object("Cluster", options.cluster, spec)
     else:
         result.record_untranslated(
             summary, msg("import_v5.cluster_required", "specify the cluster with --cluster to change its profile")

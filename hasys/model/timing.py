@@ -26,7 +26,7 @@ class InvalidTiming(ValueError):
     def __init__(self, message: str, field: str = "timing") -> None:
         super().__init__(message)
         self.field = field
-        """The setting that is wrong: ``timing`` or ``profile``."""
+        """The setting that is wrong: ``timing``, ``profile`` or ``detection``."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -123,12 +123,14 @@ def write_member_dir(
     if member.has_store:
         create_and_sync_file(directory / "lease.secret", lease_secret.hex() + "\n")
     etcd = {"etcd": plan.etcd.write(directory)} if plan.etcd is not None and member.has_store else {}
+    timing = plan.timing or PROFILES[plan.profile]
     settings = {
         "cluster": plan.cluster,
         "clusterId": plan.cluster_id,
         "node": member.name,
         "profile": plan.profile,
-        "timing": {key: format_seconds(value) for key, (_, value) in timing_settings(PROFILES[plan.profile]).items()},
+        "timing": {key: format_seconds(value) for key, (_, value) in timing_settings(timing).items()},
+        **_detection_settings(plan),
         **({"policy": plan.policy} if plan.policy else {}),
         **({"arbiter": plan.arbiter} if plan.arbiter else {}),
         **({"router": plan.router} if plan.router else {}),
@@ -173,3 +175,9 @@ def start_command_without_systemd(member: Member, out: Path) -> str:
     """Return the command that starts a member without systemd, given that its directory is below ``out``."""
     verb = "witness" if member.role == "Witness" else "node"
     return f"hasys {verb} run --config {out / member.name / 'node.yaml'}"
+
+
+def _detection_settings(plan: ClusterPlan) -> dict[str, dict[str, object]]:
+    if plan.detection is None:
+        return {}
+    return {"detection": {"interval": format_seconds(plan.detection.interval), "misses": plan.detection.misses}}

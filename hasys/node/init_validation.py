@@ -22,8 +22,9 @@ from hasys.config import (
     router_address_error,
 )
 from hasys.model.coded_messages import concat, msg
+from hasys.model.detection import Detection
 from hasys.model.errors import ConfigRefused
-from hasys.model.timing import PROFILES
+from hasys.model.timing import PROFILES, InvalidTiming, Timing
 from hasys.node.etcd_settings import EtcdAccess
 
 RESERVED_NAMES = ("ca", "client")
@@ -46,6 +47,20 @@ class ClusterPlan:
     """The etcd that holds the cluster state, or None if the members hold it themselves."""
     router: str = ""
     """The address of the router for the ``gateway`` policy."""
+    detection: Detection | None = None
+    """The heartbeat interval and the number of misses, if the user chose them."""
+    timing: Timing | None = None
+    """The timing values, or None for those of the profile."""
+
+    def with_detection(self, detection: Detection | None) -> ClusterPlan:
+        """Return the plan with the timing that follows from ``detection``. Raises :class:`ConfigRefused`."""
+        if detection is None:
+            return self
+        try:
+            timing = detection.derive_timing(PROFILES[self.profile], self.policy)
+        except InvalidTiming as error:
+            raise ConfigRefused(concat("--heartbeat-interval, --heartbeat-misses", ": ", error)) from None
+        return replace(self, detection=detection, timing=timing)
 
     @property
     def voters(self) -> tuple[Member, ...]:

@@ -81,6 +81,7 @@ def create_member_dir(
             arbiter=str(local_config.arbiter or ""),
             router=local_config.router,
         )
+        plan = dataclasses.replace(plan, timing=local_config.initial_cluster_timing())
     etcd = next((config.etcd for config in map(load, config_files) if config.etcd is not None), None)
     if etcd is not None:
         plan = dataclasses.replace(plan, profile=ETCD_PROFILE, etcd=access_from_config(etcd))

@@ -9,10 +9,18 @@ from typing import Any
 
 from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.kinds import Ref, copy_object, wrap
-from hasys.api.schema.protobuf_time_conversion import duration, now, seconds, timing_of, timing_to_proto
+from hasys.api.schema.protobuf_time_conversion import (
+    detection_to_proto,
+    duration,
+    now,
+    seconds,
+    timing_of,
+    timing_to_proto,
+)
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec
 from hasys.model import cluster_level
+from hasys.model.detection import detection_seconds, has_fixed_detection
 from hasys.model.timing import Timing
 from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.record_conversion import set_fields
@@ -35,7 +43,11 @@ def build_object_sync_command(
     """
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
     if machine.cluster() is None:
-        spec = pb.ClusterSpec(profile=config.profile, timing=timing_to_proto(config.initial_cluster_timing()))
+        spec = pb.ClusterSpec(
+            profile=config.profile,
+            timing=timing_to_proto(config.initial_cluster_timing()),
+            detection=detection_to_proto(config.detection),
+        )
         status = pb.ClusterStatus(level=max_supported_cluster_level.highest_common_level(levels.values()))
         cluster = pb.Cluster(metadata=pb.Metadata(name=config.cluster), spec=spec, status=status)
         command.mutations.add(put_spec=wrap(cluster), expect_absent=True)
@@ -140,6 +152,13 @@ def _build_cluster_status_command(cluster: pb.Cluster, **values: Any) -> store_p
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
     command.mutations.add(put_status=desired, expect_version=cluster.metadata.resource_version)
     return command
+
+
+def detection_time(config: NodeConfig, machine: ClusterStateMachine) -> float:
+    """Return the detection time that is in effect, in seconds."""
+    is_fixed = has_fixed_detection(config.policy)
+    timing = config.initial_cluster_timing() if is_fixed else current_timing(config, machine)[0]
+    return detection_seconds(timing, config.policy)
 
 
 def current_timing(config: NodeConfig, machine: ClusterStateMachine) -> tuple[Timing, float]:

@@ -1604,6 +1604,8 @@ class ClusterView(_message.Message):
     HEIR_FIELD_NUMBER: _builtins.int
     BEHIND_FIELD_NUMBER: _builtins.int
     MEMBER_FIELD_NUMBER: _builtins.int
+    DETECTION_FIELD_NUMBER: _builtins.int
+    DETECTION_TIME_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     leader: _builtins.str
     term: _builtins.int
@@ -1638,6 +1640,16 @@ class ClusterView(_message.Message):
     def silent(self) -> _duration_pb2.Duration:
         """The time since the responding member last had contact with a leader. Absent while it has contact."""
 
+    @_builtins.property
+    def detection(self) -> _objects_pb2.Detection:
+        """The configured heartbeat interval and number of misses, if any."""
+
+    @_builtins.property
+    def detection_time(self) -> _duration_pb2.Duration:
+        """The time without heartbeats after which a node is lost. Under a two-node policy with automatic takeover, it is the
+        time after which the takeover begins.
+        """
+
     def __init__(
         self,
         *,
@@ -1658,10 +1670,12 @@ class ClusterView(_message.Message):
         heir: _builtins.str = ...,
         behind: _builtins.int = ...,
         member: _builtins.str = ...,
+        detection: _objects_pb2.Detection | None = ...,
+        detection_time: _duration_pb2.Duration | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "failover_bound", b"failover_bound", "silent", b"silent", "time", b"time"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "silent", b"silent", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "commits", b"commits", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

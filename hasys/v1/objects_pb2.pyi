@@ -5110,25 +5110,59 @@ class ClusterSpec(_message.Message):
 
     PROFILE_FIELD_NUMBER: _builtins.int
     TIMING_FIELD_NUMBER: _builtins.int
+    DETECTION_FIELD_NUMBER: _builtins.int
     profile: _builtins.str
     """The timing profile: default, fast or wan."""
     @_builtins.property
     def timing(self) -> Global___Timing:
         """Individual values that override those of the profile."""
 
+    @_builtins.property
+    def detection(self) -> Global___Detection:
+        """Sets the time after which a node has failed. If absent, the profile sets it."""
+
     def __init__(
         self,
         *,
         profile: _builtins.str = ...,
         timing: Global___Timing | None = ...,
+        detection: Global___Detection | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["timing", b"timing"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["detection", b"detection", "timing", b"timing"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["profile", b"profile", "timing", b"timing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detection", b"detection", "profile", b"profile", "timing", b"timing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterSpec: _TypeAlias = ClusterSpec  # noqa: Y015
+
+@_typing.final
+class Detection(_message.Message):
+    """Sets failure detection. A node has failed when no heartbeat has arrived for the interval times the number of misses."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INTERVAL_FIELD_NUMBER: _builtins.int
+    MISSES_FIELD_NUMBER: _builtins.int
+    misses: _builtins.int
+    """The number of intervals without a heartbeat. At least 2."""
+    @_builtins.property
+    def interval(self) -> _duration_pb2.Duration:
+        """The longest time between two heartbeats. At least 50ms."""
+
+    def __init__(
+        self,
+        *,
+        interval: _duration_pb2.Duration | None = ...,
+        misses: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["interval", b"interval"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["interval", b"interval", "misses", b"misses"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Detection: _TypeAlias = Detection  # noqa: Y015
 
 @_typing.final
 class Timing(_message.Message):

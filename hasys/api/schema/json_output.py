@@ -69,6 +69,11 @@ def _cluster_json(cluster: api.ClusterView) -> dict[str, Any]:
             "behind",
         ),
         "failoverBound": format_failover_bound(cluster),
+        "detection": {
+            "interval": format_duration(cluster.detection.interval) if cluster.HasField("detection") else "",
+            "misses": cluster.detection.misses,
+            "time": format_duration(cluster.detection_time) if cluster.HasField("detection_time") else "",
+        },
         "time": format_time(cluster.time),
     }
 

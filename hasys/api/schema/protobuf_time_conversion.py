@@ -17,9 +17,10 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.model.coded_messages import msg
+from hasys.model.detection import DERIVED_FIELDS, Detection
 from hasys.model.timing import LEGACY_PROFILES, InvalidTiming, Timing, resolve_profile
+from hasys.v1 import api_pb2, rules_pb2
 from hasys.v1 import objects_pb2 as pb
-from hasys.v1 import rules_pb2
 
 _UNITS = {"ms": 1_000_000, "s": 1_000_000_000, "m": 60_000_000_000, "h": 3_600_000_000_000}
 """The number of nanoseconds in each unit."""
@@ -160,14 +161,31 @@ def _timing_overrides(spec: pb.ClusterSpec) -> dict[str, float]:
     return {field.name: seconds(value) for field, value in spec.timing.ListFields()}
 
 
-def requested_timing(spec: pb.ClusterSpec) -> Timing:
+def detection_of(message: pb.ClusterSpec | api_pb2.ClusterView) -> Detection | None:
+    """Return the heartbeat interval and the number of misses of a cluster, or None if the profile applies."""
+    detection = message.detection
+    return Detection(seconds(detection.interval), detection.misses) if message.HasField("detection") else None
+
+
+def detection_to_proto(detection: Detection | None) -> pb.Detection | None:
+    if detection is None:
+        return None
+    return pb.Detection(interval=duration(detection.interval), misses=detection.misses)
+
+
+def requested_timing(spec: pb.ClusterSpec, policy: str = "") -> Timing:
     """Return the timing settings, such as the lease TTL, that a newly submitted cluster spec requests.
 
-    They are this version's values for the named profile, with the spec's overrides.
+    They are this version's values for the named profile, with the spec's overrides and its detection setting.
+    ``policy`` is the two-node policy, if any.
 
     Raise ``InvalidTiming`` if it is inconsistent.
     """
-    return resolve_profile(spec.profile or "default", _timing_overrides(spec)).check_new_values()
+    profile, overrides = spec.profile or "default", _timing_overrides(spec)
+    if (detection := detection_of(spec)) is None:
+        return resolve_profile(profile, overrides).check_new_values()
+    others = {name: value for name, value in overrides.items() if name not in DERIVED_FIELDS}
+    return detection.derive_timing(resolve_profile(profile, {}), policy, others)
 
 
 def expand_timing(spec: pb.ClusterSpec, stored: pb.ClusterSpec | None) -> None:

@@ -111,7 +111,15 @@ class ApiServer:
         metrics = metrics or StoreMetrics(lambda: 0.0)
         self._node_watches = NodeWatches(machine)
         resources = ResourcesService(
-            machine, hub, self._node_watches, writer, streams, metrics, config.policy, in_etcd=config.etcd is not None
+            machine,
+            hub,
+            self._node_watches,
+            writer,
+            streams,
+            metrics,
+            config.policy,
+            in_etcd=config.etcd is not None,
+            initial_timing=config.initial_cluster_timing(),
         )
         services = {
             "Resources": resources,

@@ -7,12 +7,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import TypeVar
 
+from hasys.api.schema.cluster_timing import complete_timing
 from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
 from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_kind, unwrap, unwrap_resource
-from hasys.api.schema.protobuf_time_conversion import expand_timing, seconds
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_two_node_replication
 from hasys.api.schema.resource_claims import exclude_blocked_objects, find_blocking_resources, find_replaced
 from hasys.api.schema.validation import check_objects
@@ -30,6 +31,7 @@ from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AG
 from hasys.model import cluster_level, compat
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, HasysError, NotFound
+from hasys.model.timing import Timing
 from hasys.store.commit_and_node_metrics_cache import MAX_REPORTS_PER_SECOND, StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.state_machine import ClusterStateMachine
@@ -61,10 +63,12 @@ class ResourcesService:
         policy: str = "",
         *,
         in_etcd: bool = False,
+        initial_timing: Timing | None = None,
     ) -> None:
         """Create the service. ``policy`` says how a two-node cluster without a witness continues without quorum."""
         self._machine = machine
         self._hub = hub
+        self._initial_timing = initial_timing
         self._node_watches = node_watches
         self._agent_streams = StreamLimiter(MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT)
         self._writer = writer
@@ -176,8 +180,7 @@ class ResourcesService:
                     resource, None if before is None else unwrap_resource(before), self._machine.cluster_level
                 )
             if obj.HasField("cluster"):
-                stored = self._machine.cluster()
-                expand_timing(obj.cluster.spec, stored.spec if stored is not None else None)
+                complete_timing(obj.cluster, self._machine.cluster(), self._policy, self._initial_timing)
         if unreported := nodes_missing_interface_report(request.objects, self._machine, self._metrics):
             await self._metrics.wait_for_reports(unreported, REPORT_WAIT_SECONDS)
         if faults := list(infer_interfaces(request.objects, self._machine, self._metrics)):

@@ -14,12 +14,14 @@ import click
 from click.core import ParameterSource
 
 from hasys.api.join.token import JOIN_PORT
+from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, POLICIES, SAFE
 from hasys.model.coded_messages import msg
-from hasys.model.timing import PROFILES
+from hasys.model.detection import Detection
+from hasys.model.timing import PROFILES, format_seconds
 from hasys.node import paths as node_paths
 from hasys.node import systemd
 from hasys.node.bootstrap import (
@@ -84,6 +86,18 @@ _POLICY_NOTICES = {
     "(about 5 s, for slow networks).",
 )
 @click.option(
+    "--heartbeat-interval",
+    metavar="DURATION",
+    help="Longest time between two heartbeats, such as 1s. A node has failed when no heartbeat has arrived for this "
+    "time multiplied by --heartbeat-misses. Default: the profile sets the detection time.",
+)
+@click.option(
+    "--heartbeat-misses",
+    type=int,
+    metavar="COUNT",
+    help="Number of intervals without a heartbeat after which a node has failed, such as 3.",
+)
+@click.option(
     "--policy",
     metavar="NAME",
     default="",
@@ -145,6 +159,8 @@ def init(
     observers: Sequence[str],
     sites: Sequence[str],
     profile: str | None,
+    heartbeat_interval: str | None,
+    heartbeat_misses: int | None,
     policy: str,
     router: str,
     arbiter: str,
@@ -178,6 +194,7 @@ def init(
     members += [parse_member(w, "Witness") for w in witnesses]
     members += [parse_member(o, "Observer") for o in observers]
     members = assign_sites(members, sites)
+    detection = _parse_detection(heartbeat_interval, heartbeat_misses)
     etcd = None
     if store == "etcd":
         check_etcd_compatibility(profile, policy, sites)
@@ -188,6 +205,7 @@ def init(
         )
     if cluster and (nodes or observers) and (out is not None or os.geteuid() == 0):
         plan, first_group = plan_cluster(cluster, members, profile or "default", policy, arbiter, etcd, router), None
+        plan = plan.with_detection(detection)
         if out is None:
             require_local_member(plan)
         start = start if start is not None or out is None else False
@@ -196,7 +214,7 @@ def init(
     elif _is_interactive() and etcd is None:
         from hasys.cli.init_prompts import InitOptions, prompt_for_cluster
 
-        options = InitOptions(cluster, tuple(members), profile, policy, arbiter, out, router)
+        options = InitOptions(cluster, tuple(members), profile, policy, arbiter, out, router, detection)
         plan, out, first_group = prompt_for_cluster(options, check_directories_absent)
     else:
         raise click.UsageError(
@@ -239,6 +257,19 @@ def init(
         echo(msg("cli_init.then_apply", "  then: hasys apply -f {path} --wait", path=out / first_group.filename))
 
 
+def _parse_detection(interval: str | None, misses: int | None) -> Detection | None:
+    if interval is None and misses is None:
+        return None
+    if interval is None or misses is None:
+        raise click.UsageError(
+            msg("cli_init.detection_incomplete", "--heartbeat-interval and --heartbeat-misses must be used together")
+        )
+    try:
+        return Detection(seconds(parse_duration(interval)), misses)
+    except ValueError as error:
+        raise click.BadParameter(error.args[0], param_hint="--heartbeat-interval") from None
+
+
 def _undo(cluster_dir: Path | None, yes: bool) -> None:
     from hasys.node import init_undo
 
@@ -272,6 +303,14 @@ def _print_summary(plan: ClusterPlan, out: Path) -> None:
             path=out,
         )
     )
+    if plan.detection is not None:
+        echo(
+            msg(
+                "cli_init.detection_summary",
+                "  a node has failed after {duration} without a heartbeat ('hasys docs failure-detection')",
+                duration=format_seconds(plan.detection.seconds),
+            )
+        )
     if plan.etcd is not None:
         echo(
             msg(

@@ -12,7 +12,14 @@ from hasys.api.schema.json_output import (
     format_failover_bound,
 )
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
+from hasys.api.schema.protobuf_time_conversion import (
+    detection_of,
+    format_duration,
+    format_elapsed,
+    format_time,
+    nanoseconds,
+    seconds,
+)
 from hasys.cli.output.database_config import describe_configuration_problems
 from hasys.cli.output.database_status import database_argument, summarize_database
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
@@ -144,11 +151,31 @@ def _cluster_summary(cluster: api.ClusterView) -> SummaryLine:
         ),
         _translated_text(msg("status_view.profile", "profile {profile}", profile=cluster.profile)),
     ]
+    if detection := format_detection(cluster):
+        items += [_translated_text(detection)]
     if cluster.policy:
         items += [_translated_text(msg("status_view.policy", "policy {policy}", policy=cluster.policy))]
     if bound := format_failover_bound(cluster):
         items += [_translated_text(msg("status_view.failover_bound", "failover within {bound}", bound=bound))]
     return SummaryLine(items)
+
+
+def format_detection(cluster: api.ClusterView) -> str:
+    """Return the configured failure detection and the time in effect, or "" if the profile sets that time."""
+    detection = detection_of(cluster)
+    if detection is None:
+        return ""
+    actual = format_duration(cluster.detection_time)
+    if detection.matches(seconds(cluster.detection_time)):
+        return msg(
+            "status_view.detection", "detection {duration} ({detection})", duration=actual, detection=str(detection)
+        )
+    return msg(
+        "status_view.detection_differs",
+        "detection {duration} (not the configured {detection}; see 'hasys docs failure-detection')",
+        duration=actual,
+        detection=str(detection),
+    )
 
 
 def format_no_quorum(cluster: api.ClusterView) -> str:

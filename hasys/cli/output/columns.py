@@ -12,7 +12,7 @@ from hasys.api.schema.kinds import RESOURCES
 from hasys.api.schema.kinds.base import Column
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time
+from hasys.api.schema.protobuf_time_conversion import detection_of, format_duration, format_elapsed, format_time
 from hasys.cli.output.printing import TimeFormatter
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.v1 import monitors_pb2 as mpb
@@ -185,6 +185,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
     "Cluster": (
         _NAME,
         Column("PROFILE", lambda o: o.spec.profile),
+        Column("DETECTION", lambda o: str(detection_of(o.spec) or "")),
         Column("TIMING", lambda o: _format_timing_overrides(o.spec)),
         Column("ID", lambda o: o.status.cluster_id, wide=True),
     ),

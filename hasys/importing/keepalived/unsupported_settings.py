@@ -21,7 +21,8 @@ _NAMES_BY_REASON = {
         vrrp_skip_check_adv_addr vrrp_mcast_group4 vrrp_mcast_group6 vrrp_iptables vrrp_ipsets""",
     msg(
         "keepalived.advert_interval",
-        "the cluster profile determines how quickly a lost node is detected: 'hasys init --profile'",
+        "failure detection is set for the whole cluster with 'hasys init --heartbeat-interval' and "
+        "--heartbeat-misses (VRRP uses 3 misses)",
     ): "advert_int",
     msg("keepalived.authentication", "members authenticate each other with certificates"): "authentication auth_hmac",
     msg(

@@ -31,6 +31,7 @@ from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant
 from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
+from hasys.store.cluster_and_node_object_updates import detection_time
 from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
 from hasys.store.leader import database_status, directory_replica_status, farm_status
@@ -159,6 +160,9 @@ class StatusBuilder:
             heir=self._machine.next_generation_starter,
             behind=max(status.generations_behind, self._machine.generations_behind),
         )
+        if cluster is not None and cluster.spec.HasField("detection"):
+            result.detection.CopyFrom(cluster.spec.detection)
+        result.detection_time.CopyFrom(_rounded_duration(detection_time(self._config, self._machine)))
         if view is not None and not view.uses_tokens:
             result.failover_bound.CopyFrom(_rounded_duration(view.timing.failover_bound))
         return result

@@ -299,3 +299,29 @@ def _handshake(server_dir: Path, client_dir: Path) -> bool:
                 pass
             pipes[2 if i == 0 else 0].write(pipes[1 if i == 0 else 3].read())
     return True
+
+
+def test_heartbeat_interval_and_misses_set_the_timing_of_every_member(hasys: Run, tmp_path: Path) -> None:
+    options = ("--heartbeat-interval", "1s", "--heartbeat-misses", "3", "--out", tmp_path / "c")
+    assert hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, *options).exit_code == 0
+    for name in ("n1", "n2", "w"):
+        config = node_config.load(tmp_path / "c" / name)
+        assert str(config.detection) == "1s x 3"
+        assert config.initial_cluster_timing().suspicion_timeout == pytest.approx(3)
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ("--heartbeat-misses 3", "cli_init.detection_incomplete"),
+        ("--heartbeat-interval 1 --heartbeat-misses 3", "format.duration_without_unit"),
+        ("--heartbeat-interval 1s --heartbeat-misses 0", "detection.too_few_misses"),
+        ("--heartbeat-interval 100ms --heartbeat-misses 3", "detection.too_short"),
+    ],
+)
+def test_unusable_detection_is_refused_before_anything_is_written(
+    hasys: Run, tmp_path: Path, options: str, code: str
+) -> None:
+    result = hasys("init", "--cluster", "c", *TWO_NODES_AND_WITNESS, *options.split(), "--out", tmp_path / "c")
+    assert has_message(result.output, code)
+    assert not (tmp_path / "c").exists()

@@ -45,7 +45,7 @@ def test_v5_variables_become_disk_precondition_and_profile() -> None:
     assert imported["Monitor/failover-condition"] == {
         "script": {"command": ["/opt/hasys/condition.sh"]}, "on": "Standby", "interval": "20s", "failures": 1,
     }  # fmt: skip
-    assert imported["Cluster/demo"] == {"profile": "default"}
+    assert imported["Cluster/demo"] == {"profile": "default", "detection": {"interval": "1s", "misses": 3}}
     assert validation_errors(result) == []
     assert result.skipped == [
         "line 10: if [ -f x ]; then: " + english("import_v5.not_an_assignment"),

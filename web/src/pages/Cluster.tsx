@@ -206,6 +206,11 @@ function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachabl
           [t('cluster.voters'), view?.voters],
           [t('cluster.policy'), view?.policy && translateLabel(view.policy)],
           [t('cluster.profile'), view?.profile],
+          [t('cluster.detectionTime'), view?.detectionTime && duration(view.detectionTime)],
+          [
+            t('cluster.detection'),
+            view?.detection?.interval && `${duration(view.detection.interval)} × ${view.detection.misses}`,
+          ],
           [t('cluster.bound'), view?.failoverBound && duration(view.failoverBound)],
           [
             t('cluster.writes'),
