@@ -13,7 +13,7 @@ from hasys.api.schema.protobuf_time_conversion import detection_to_proto, durati
 from hasys.cli.output.cluster_status_tables import format_detection
 from hasys.config import POLICIES
 from hasys.lease.holder import LeaseHolder
-from hasys.model.detection import Detection, detection_seconds, has_fixed_detection
+from hasys.model.detection import Detection, detection_seconds
 from hasys.model.timing import PROFILES, InvalidTiming, Timing
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -61,7 +61,7 @@ def test_every_allowed_setting_gives_consistent_timing_with_exactly_its_detectio
             )
 
 
-@pytest.mark.parametrize("policy", [policy for policy in POLICIES if has_fixed_detection(policy)])
+@pytest.mark.parametrize("policy", ["arbiter", "alone-allowed"])
 def test_detection_time_of_two_nodes_is_the_wait_of_their_guards(policy: str) -> None:
     timing = Detection(2, 10).derive_timing(PROFILES["default"], policy)
     holder = LeaseHolder("c", "n1", ["n1", "n2"], timing, "boot", lambda: 1, policy=policy)
