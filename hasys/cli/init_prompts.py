@@ -18,11 +18,14 @@ import click
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
 from hasys.config import ARBITER, GATEWAY, POLICIES, Member
+from hasys.config.arbiter import parse_location
 from hasys.model.coded_messages import concat, msg
 from hasys.model.detection import Detection
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
+from hasys.node.arbiter_setting import ArbiterOptions, read_bucket_files
+from hasys.node.bootstrap import add_arbiter
 from hasys.node.init_validation import (
     ClusterPlan,
     check_arbiter_path,
@@ -34,6 +37,7 @@ from hasys.node.init_validation import (
 )
 
 _Answer = TypeVar("_Answer")
+_NO_ARBITER = ArbiterOptions("")
 
 _POLICY_SUMMARIES = {
     "safe": msg(
@@ -41,7 +45,7 @@ _POLICY_SUMMARIES = {
     ),
     "gateway": msg("init_prompt.policy_gateway", "the router decides which node continues without the other"),
     "arbiter": msg(
-        "init_prompt.policy_arbiter", "a lock on a shared disk decides which node continues without the other"
+        "init_prompt.policy_arbiter", "a lock on shared storage decides which node continues without the other"
     ),
     "alone-allowed": msg(
         "init_prompt.policy_alone_allowed",
@@ -73,7 +77,7 @@ class InitOptions:
     members: tuple[Member, ...] = ()
     profile: str | None = None
     policy: str = ""
-    arbiter: str = ""
+    arbiter: ArbiterOptions = _NO_ARBITER
     out: Path | None = None
     router: str = ""
     detection: Detection | None = None
@@ -117,7 +121,7 @@ def prompt_for_cluster(
             options.members,
             options.profile or "default",
             options.policy,
-            options.arbiter,
+            options.arbiter.location,
             router=options.router,
         )
     print_message(
@@ -132,10 +136,12 @@ def prompt_for_cluster(
     )
     members = options.members if any(m.runs_groups for m in options.members) else _prompt_members(options.members)
     policy = options.policy or _prompt_two_node_policy(members)
-    arbiter = options.arbiter or _prompt_arbiter(policy)
+    arbiter = options.arbiter if options.arbiter.location else _prompt_arbiter(policy)
     router = options.router or _prompt_router(policy, members)
     profile = options.profile or _prompt_timing_profile()
-    plan = plan_cluster(cluster, members, profile, policy, arbiter, router=router).with_detection(options.detection)
+    plan = plan_cluster(cluster, members, profile, policy, arbiter.location, router=router).with_detection(
+        options.detection
+    )
     first_group = _prompt_first_group(members)
 
     def validate_directory(directory: Path) -> Path:
@@ -159,7 +165,7 @@ def prompt_for_cluster(
     validate_directory(out)
     _print_summary(plan, out, first_group)
     click.confirm(translate(msg("init_prompt.confirm_write", "Write the files")), default=True, abort=True)
-    return plan, out, first_group
+    return add_arbiter(plan, arbiter, print_message), out, first_group
 
 
 def _prompt_members(members: tuple[Member, ...]) -> tuple[Member, ...]:
@@ -261,18 +267,37 @@ def _prompt_two_node_policy(members: Sequence[Member]) -> str:
     return str(policy)
 
 
-def _prompt_arbiter(policy: str) -> str:
+def _prompt_arbiter(policy: str) -> ArbiterOptions:
     if policy != ARBITER:
-        return ""
+        return _NO_ARBITER
+
+    def validate_location(text: str) -> str:
+        parse_location(check_arbiter_path(policy, text), "https://example.com")  # The endpoint is the next question.
+        return text
+
+    def validate_credentials(text: str) -> ArbiterOptions:
+        options = ArbiterOptions(bucket, credentials=Path(text).expanduser())
+        read_bucket_files(options)
+        return options
+
     print_message(
         msg(
             "init_prompt.arbiter_requirements",
-            "Both nodes must share one arbiter disk of 128 KiB, initially zeroed ('hasys docs two-nodes').",
+            "Both nodes must reach one shared disk, NFS or SMB share, or S3 bucket ('hasys docs arbiter').",
         )
     )
+    location = _prompt_until_valid(
+        msg("init_prompt.arbiter_path", "Path of the disk or of a directory on the share, or s3://BUCKET"),
+        validate_location,
+    )
+    if not location.startswith("s3://"):
+        return ArbiterOptions(location)
+    bucket = _prompt_until_valid(
+        msg("init_prompt.arbiter_endpoint", "URL of the bucket's server"),
+        lambda endpoint: str(parse_location(location, endpoint)),
+    )
     return _prompt_until_valid(
-        msg("init_prompt.arbiter_path", "Path of the disk, such as /dev/disk/by-id/..."),
-        lambda path: check_arbiter_path(policy, path),
+        msg("init_prompt.arbiter_credentials", "File with the bucket's credentials"), validate_credentials
     )
 
 

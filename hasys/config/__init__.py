@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.config.arbiter import ArbiterLocation
 from hasys.model.coded_messages import msg
 from hasys.model.detection import Detection
 from hasys.model.errors import Refused
@@ -197,8 +198,8 @@ class NodeConfig:
 
     If empty, a majority decides.
     """
-    arbiter: Path | None = None
-    """Under the arbiter policy, the disk that both nodes write to."""
+    arbiter: ArbiterLocation | None = None
+    """Under the arbiter policy, the storage that both nodes write to."""
     router: str = ""
     """Under the gateway policy, the IPv4 address of the router through which both guards send their heartbeats."""
     common_start: BootCommand | None = None

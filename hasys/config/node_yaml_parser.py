@@ -33,6 +33,7 @@ from hasys.config import (
     WatchdogConfig,
     router_address_error,
 )
+from hasys.config.arbiter import ArbiterLocation, parse_location
 from hasys.model import telemetry_config
 from hasys.model.coded_messages import concat, msg
 from hasys.model.detection import Detection
@@ -307,7 +308,7 @@ class _ConfigParser:
             )
         return policy
 
-    def parse_arbiter(self) -> Path | None:
+    def parse_arbiter(self) -> ArbiterLocation | None:
         needed = self.raw.get("policy") == ARBITER
         if "arbiter" not in self.raw:
             if needed:
@@ -323,17 +324,12 @@ class _ConfigParser:
             self.refuse(
                 "arbiter", msg("node_config.arbiter_unused", "applies only to policy arbiter; remove this field")
             )
-        path = Path(self.parse_string(self.raw, "arbiter", "arbiter"))
-        if not path.is_absolute():
-            self.refuse(
-                "arbiter",
-                msg(
-                    "node_config.arbiter_not_absolute",
-                    "{path!r} is not an absolute path; use one such as /dev/disk/by-id/...",
-                    path=str(path),
-                ),
-            )
-        return path
+        text = self.parse_string(self.raw, "arbiter", "arbiter")
+        try:
+            return parse_location(text)
+        except ConfigRefused as e:
+            self.refuse("arbiter", str(e))
+            raise
 
     def config(self) -> NodeConfig:
         name = self.parse_dns_label(self.raw, "node", "node")

@@ -18,12 +18,13 @@ import mmap
 import os
 import struct
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeAlias
 
 from hasys.config import NodeConfig
+from hasys.config.arbiter import DISK
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.worker_thread import WorkerThread
 from hasys.lease.arbiter_locks import ROUNDS_PER_LIFETIME, ArbiterLocks
@@ -59,10 +60,10 @@ class ArbiterSlot:
 
 def slot_from_config(config: NodeConfig) -> ArbiterSlot | None:
     """Return this node's arbiter slot, or None if the cluster has no arbiter disk."""
-    if config.arbiter is None:
+    if config.arbiter is None or config.arbiter.kind != DISK:
         return None
     peer = next(m.name for m in config.members if m.name != config.name)
-    return ArbiterSlot(config.arbiter, config.cluster_id, config.name, peer)
+    return ArbiterSlot(Path(config.arbiter.path), config.cluster_id, config.name, peer)
 
 
 class ArbiterDevice:
@@ -158,13 +159,32 @@ def wipe_instructions(path: Path) -> str:
     )
 
 
+def block_to_json(block: ClaimBlock) -> list[Any]:
+    claims = {g: [c.ballot, c.owned, *([True] if c.standalone else [])] for g, c in block.claims.items()}
+    return [block.node, block.seq, block.max_ballot, block.lifetime, claims]
+
+
+def block_from_json(fields: Sequence[Any]) -> ClaimBlock:
+    """Reverse :func:`block_to_json`. Malformed fields raise one of the errors that :func:`decode_area` catches."""
+    node, seq, max_ballot, lifetime, claims = fields
+    parsed = {
+        str(g): LockClaim(_parse_counter(b), bool(owned), bool(standalone))
+        for g, (b, owned, *standalone) in claims.items()
+    }
+    block = ClaimBlock(str(node), _parse_counter(seq), _parse_counter(max_ballot), float(lifetime), parsed)
+    if not 0 <= block.lifetime < math.inf or not all(text.isprintable() for text in (block.node, *parsed)):
+        raise ValueError(msg("arbiter_disk.invalid_block_field", "invalid lifetime or name"))
+    return block
+
+
 def encode(cluster: str, block: ClaimBlock) -> bytes:
     """Encode a node's lock claims for one area of the arbiter disk. Raise ``Refused`` if they do not fit."""
-    claims = {g: [c.ballot, c.owned, *([True] if c.standalone else [])] for g, c in block.claims.items()}
-    content = json.dumps([cluster, block.node, block.seq, block.max_ballot, block.lifetime, claims]).encode()
+    content = json.dumps([cluster, *block_to_json(block)]).encode()
     if _HEADER.size + len(content) > AREA_BYTES:
         raise Refused(
-            msg("arbiter_disk.too_many_groups", "{count} groups do not fit on the arbiter disk", count=len(claims))
+            msg(
+                "arbiter_disk.too_many_groups", "{count} groups do not fit on the arbiter disk", count=len(block.claims)
+            )
         )
     return _HEADER.pack(_MAGIC, len(content), zlib.crc32(content)) + content
 
@@ -174,6 +194,11 @@ def decode(slot: ArbiterSlot, area: bytes) -> ClaimBlock | None:
 
     Raise :class:`TornWrite` for a bad checksum, and ``Refused`` for content that is not this cluster's.
     """
+    return decode_area(area, slot.cluster, str(slot.path), wipe_instructions(slot.path))
+
+
+def decode_area(area: bytes, cluster: str, name: str, advice: str) -> ClaimBlock | None:
+    """Do the work of :func:`decode`. An error contains the storage's ``name``, and ``advice`` on how to erase it."""
     magic, length, checksum = _HEADER.unpack_from(area)
     if magic != _MAGIC:
         if not any(area):
@@ -182,33 +207,25 @@ def decode(slot: ArbiterSlot, area: bytes) -> ClaimBlock | None:
             msg(
                 "arbiter_disk.other_data",
                 "{path}: contains other data; to erase it, {advice}",
-                path=slot.path,
-                advice=wipe_instructions(slot.path),
+                path=name,
+                advice=advice,
             )
         )
     content = area[_HEADER.size : _HEADER.size + length]
     if zlib.crc32(content) != checksum:
         raise TornWrite
     try:
-        cluster, node, seq, max_ballot, lifetime, claims = json.loads(content)
-        parsed = {
-            str(g): LockClaim(_parse_counter(b), bool(owned), bool(standalone))
-            for g, (b, owned, *standalone) in claims.items()
-        }
-        block = ClaimBlock(str(node), _parse_counter(seq), _parse_counter(max_ballot), float(lifetime), parsed)
-        if not 0 <= block.lifetime < math.inf or not all(text.isprintable() for text in (block.node, *parsed)):
-            raise ValueError(msg("arbiter_disk.invalid_block_field", "invalid lifetime or name"))
+        found_cluster, *fields = json.loads(content)
+        block = block_from_json(fields)
     except (ValueError, TypeError, AttributeError, OverflowError, RecursionError) as e:
-        raise Refused(
-            msg("arbiter_disk.invalid_block", "{path}: invalid block: {error}", path=slot.path, error=e)
-        ) from None
-    if cluster != slot.cluster:
+        raise Refused(msg("arbiter_disk.invalid_block", "{path}: invalid block: {error}", path=name, error=e)) from None
+    if found_cluster != cluster:
         raise Refused(
             msg(
                 "arbiter_disk.other_cluster",
                 "{path}: belongs to another cluster; to erase it, {advice}",
-                path=slot.path,
-                advice=wipe_instructions(slot.path),
+                path=name,
+                advice=advice,
             )
         )
     return block

@@ -20,7 +20,7 @@ from pathlib import Path
 import hasys
 from hasys.config import GATEWAY, NodeConfig
 from hasys.guard import (
-    arbiter_disk,
+    arbiter_worker,
     crash_log,
     emergency_reset,
     filtered_address_list_file,
@@ -133,7 +133,6 @@ class GuardProcess:
         remaining: Mapping[str, float] = {}
         if self.address_filter is not None:
             remaining = self.address_filter.adopt({g: [a.address for a in s.addresses] for g, s in permitted.items()})
-        slot = arbiter_disk.slot_from_config(config)
         holder = LeaseHolder(
             config.cluster_id,
             config.name,
@@ -179,7 +178,7 @@ class GuardProcess:
             else None,
             prober=KernelAddressProber(self.route) if config.policy else None,
             peer_addresses=_peer_addresses(config),
-            arbiter=arbiter_disk.start_worker(slot, self.loop, self.clock) if slot is not None else None,
+            arbiter=arbiter_worker.start_worker(config, self.loop, self.clock),
             gateway=self._build_gateway(holder) if config.policy == GATEWAY else None,
             crash_log_file=CrashLogFile(
                 worker_thread.start_file_writer(config.crash_log_file, self.loop),

@@ -5,13 +5,17 @@ from __future__ import annotations
 import ipaddress
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 from hasys.api.join.token import JoinToken
 from hasys.config import Member, endpoint
+from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
+from hasys.model.timing import PROFILES
 from hasys.node import systemd
+from hasys.node.arbiter_setting import ArbiterOptions, prepare_arbiter
 from hasys.node.cluster_config_directory_writer import start_command_without_systemd
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import ClusterPlan
@@ -28,6 +32,20 @@ def find_local_member(plan: ClusterPlan) -> Member | None:
     """Return the member that has an address on this machine, or None unless there is exactly one."""
     matches = [m for m in plan.members if filter_local_addresses(m.addresses)]
     return matches[0] if len(matches) == 1 else None
+
+
+def add_arbiter(plan: ClusterPlan, options: ArbiterOptions, on_warning: ProgressCallback) -> ClusterPlan:
+    """Return the plan with its arbiter checked and prepared, if it has one. Raise :class:`Refused`."""
+    if not plan.arbiter:
+        return plan
+    local_member, lock_lifetime = (
+        find_local_member(plan),
+        LOCK_LIFETIME_TTLS * (plan.timing or PROFILES[plan.profile]).ttl,
+    )
+    setting = prepare_arbiter(
+        options, plan.cluster_id, plan.members, local_member.name if local_member else "", lock_lifetime, on_warning
+    )
+    return replace(plan, arbiter=str(setting.location), arbiter_files=setting.files)
 
 
 def require_local_member(plan: ClusterPlan) -> None:

@@ -15,6 +15,7 @@ from hasys.lease.wire import derive_key
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES, format_seconds, timing_settings
+from hasys.node.arbiter_setting import write_arbiter_files
 from hasys.node.init_validation import ClusterPlan, api_endpoints
 from hasys.node.pki import CertificateAuthority, IssuedCertificate
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
@@ -122,6 +123,7 @@ def write_member_dir(
     create_and_sync_file(directory / "node.secret", derive_key(lease_secret, member.name).hex() + "\n")
     if member.has_store:
         create_and_sync_file(directory / "lease.secret", lease_secret.hex() + "\n")
+    write_arbiter_files(plan.arbiter_files, directory)
     etcd = {"etcd": plan.etcd.write(directory)} if plan.etcd is not None and member.has_store else {}
     timing = plan.timing or PROFILES[plan.profile]
     settings = {

@@ -5,8 +5,8 @@ from __future__ import annotations
 import ipaddress
 import uuid
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from hasys.config import (
     API_PORT,
@@ -42,11 +42,13 @@ class ClusterPlan:
     policy: str = ""
     """The policy of two nodes without a third voter. See ``hasys.config.POLICIES``."""
     arbiter: str = ""
-    """The path of the disk for the ``arbiter`` policy, which is the same on both nodes."""
+    """The location of the storage for the ``arbiter`` policy (:mod:`hasys.config.arbiter`)."""
     etcd: EtcdAccess | None = None
     """The etcd that holds the cluster state, or None if the members hold it themselves."""
     router: str = ""
     """The address of the router for the ``gateway`` policy."""
+    arbiter_files: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """See :attr:`hasys.node.arbiter_setting.ArbiterSetting.files`."""
     detection: Detection | None = None
     """The heartbeat interval and the number of misses, if the user chose them."""
     timing: Timing | None = None
@@ -334,26 +336,26 @@ def _resolve_two_node_policy(members: Sequence[Member], policy: str) -> str:
 
 
 def check_arbiter_path(policy: str, arbiter: str) -> str:
-    """Return the arbiter path after checking that it is absolute and is given exactly for the ``arbiter`` policy.
+    """Return the arbiter after checking that it is given exactly for the ``arbiter`` policy.
 
-    Raises :class:`ConfigRefused`.
+    :func:`hasys.node.arbiter_setting.prepare_arbiter` checks the rest. Raises :class:`ConfigRefused`.
     """
     if policy == ARBITER and not arbiter:
         raise ConfigRefused(
             msg(
                 "init.arbiter_required",
-                "--policy arbiter requires a disk that both nodes can write to; add --arbiter /dev/disk/by-id/...",
+                "--policy arbiter requires storage that both nodes can write to; add --arbiter with a disk, a "
+                "directory on a share, or s3://BUCKET",
             )
         )
     if arbiter and policy != ARBITER:
         raise ConfigRefused(
             msg(
                 "init.arbiter_without_policy",
-                "--arbiter {path} requires --policy arbiter; add that option, or omit --arbiter",
-                path=arbiter,
+                "--arbiter requires --policy arbiter; add that option, or omit --arbiter",
             )
         )
-    if arbiter and not arbiter.startswith("/"):
+    if arbiter and not arbiter.startswith(("/", "\\")) and ":" not in arbiter:
         raise ConfigRefused(
             msg(
                 "init.arbiter_not_absolute",

@@ -14,6 +14,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
+from hasys.node.arbiter_setting import read_arbiter_files
 from hasys.node.cluster_config_directory_writer import write_member_dir
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
 from hasys.node.init_validation import ClusterPlan
@@ -80,6 +81,7 @@ def create_member_dir(
             policy=local_config.policy,
             arbiter=str(local_config.arbiter or ""),
             router=local_config.router,
+            arbiter_files=read_arbiter_files(local_config),
         )
         plan = dataclasses.replace(plan, timing=local_config.initial_cluster_timing())
     etcd = next((config.etcd for config in map(load, config_files) if config.etcd is not None), None)

@@ -14,12 +14,11 @@ from hasys.cli.output.printing import output_option, print_json, print_renderabl
 from hasys.cli.output_translation import translate
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.guard.arbiter_disk import slot_from_config
-from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
+from hasys.node.doctor.arbiter import check_arbiter
 from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.ca_key import check_ca_key
 from hasys.node.doctor.connectivity import check_connectivity
@@ -171,8 +170,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
     yield from check_connectivity(config)
     if config.me.runs_groups:
         yield host_checks.check_watchdog(config.watchdog)
-    if (slot := slot_from_config(config)) is not None:
-        yield host_checks.check_arbiter_disk(slot, LOCK_LIFETIME_TTLS * config.initial_cluster_timing().ttl)
+    yield from check_arbiter(config)
     if config.me.has_store:
         yield host_checks.check_fsync_latency(
             _nearest_writable_dir(config.data_dir), config.initial_cluster_timing().fsync

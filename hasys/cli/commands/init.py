@@ -15,6 +15,7 @@ from click.core import ParameterSource
 
 from hasys.api.join.token import JOIN_PORT
 from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
+from hasys.cli.arbiter_options import bucket_options
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
@@ -24,7 +25,9 @@ from hasys.model.detection import Detection
 from hasys.model.timing import PROFILES, format_seconds
 from hasys.node import paths as node_paths
 from hasys.node import systemd
+from hasys.node.arbiter_setting import ArbiterOptions, check_no_bucket_options
 from hasys.node.bootstrap import (
+    add_arbiter,
     check_ports_free,
     find_local_member,
     probe_other_members,
@@ -46,7 +49,7 @@ _POLICY_NOTICES = {
     ),
     ARBITER: msg(
         "cli_init.policy_arbiter",
-        "a lock on a shared disk decides which node continues; 'hasys doctor' checks the disk on each node",
+        "a lock on shared storage decides which node continues; 'hasys doctor' checks the storage on each node",
     ),
     ALONE_ALLOWED: msg(
         "cli_init.policy_alone_allowed",
@@ -103,8 +106,8 @@ _POLICY_NOTICES = {
     default="",
     shell_complete=lambda _context, _parameter, text: [p for p in POLICIES if p.startswith(text)],
     help="What two nodes without a witness do when they lose contact. safe (default): the Active keeps "
-    "serving, and a takeover needs an operator's command. gateway: the router decides. arbiter: a lock on a shared "
-    "disk decides. alone-allowed: the Standby takes over, so both nodes serve if only the link between them has "
+    "serving, and a takeover needs an operator's command. gateway: the router decides. arbiter: a lock on shared "
+    "storage decides. alone-allowed: the Standby takes over, so both nodes serve if only the link between them has "
     "failed.",
 )
 @click.option(
@@ -115,11 +118,12 @@ _POLICY_NOTICES = {
 )
 @click.option(
     "--arbiter",
-    metavar="PATH",
+    metavar="LOCATION",
     default="",
-    help="Shared disk for --policy arbiter. It must have this path on both nodes, hold 128 KiB, and initially "
-    "contain only zeros.",
+    help="Storage for --policy arbiter: a shared disk, a directory or file on a mounted NFS or SMB share, or "
+    "s3://BUCKET[/PREFIX]. A path must be the same on both nodes. See 'hasys docs arbiter'.",
 )
+@bucket_options
 @click.option(
     "--store",
     type=click.Choice(["members", "etcd"]),
@@ -164,6 +168,10 @@ def init(
     policy: str,
     router: str,
     arbiter: str,
+    arbiter_endpoint: str,
+    arbiter_region: str,
+    arbiter_credentials: Path | None,
+    arbiter_ca: Path | None,
     store: str,
     etcd_servers: Sequence[str],
     etcd_ca: Path | None,
@@ -195,6 +203,9 @@ def init(
     members += [parse_member(o, "Observer") for o in observers]
     members = assign_sites(members, sites)
     detection = _parse_detection(heartbeat_interval, heartbeat_misses)
+    storage = ArbiterOptions(arbiter, arbiter_endpoint, arbiter_region, arbiter_credentials, arbiter_ca)
+    if not arbiter.startswith("s3://"):
+        check_no_bucket_options(storage)
     etcd = None
     if store == "etcd":
         check_etcd_compatibility(profile, policy, sites)
@@ -211,10 +222,11 @@ def init(
         start = start if start is not None or out is None else False
         out = out or node_paths.CLUSTERS_DIR / cluster
         check_directories_absent(plan, out)
+        plan = add_arbiter(plan, storage, _print_warning)
     elif _is_interactive() and etcd is None:
         from hasys.cli.init_prompts import InitOptions, prompt_for_cluster
 
-        options = InitOptions(cluster, tuple(members), profile, policy, arbiter, out, router, detection)
+        options = InitOptions(cluster, tuple(members), profile, policy, storage, out, router, detection)
         plan, out, first_group = prompt_for_cluster(options, check_directories_absent)
     else:
         raise click.UsageError(
@@ -226,7 +238,7 @@ def init(
     local_member = find_local_member(plan) if start is not False else None
     if local_member and (problems := probe_other_members(plan, local_member)):
         for problem in problems:
-            warn(msg("cli_member.warning", "warning: {message}", message=problem))
+            _print_warning(problem)
         if _is_interactive():
             question = msg("cli_init.ask_despite_warnings", "Create the cluster with these addresses")
             click.confirm(translate(question), default=True, abort=True)
@@ -285,6 +297,10 @@ def _undo(cluster_dir: Path | None, yes: bool) -> None:
         click.confirm(translate(question, err=True), abort=True, err=True)
         init_undo.check_cluster_unused(config)  # The question may have been open for long.
     init_undo.remove_cluster(config, echo)
+
+
+def _print_warning(problem: str) -> None:
+    warn(msg("cli_member.warning", "warning: {message}", message=problem))
 
 
 def _is_interactive() -> bool:

@@ -10,10 +10,14 @@ import click
 from hasys.api.join.token import parse_token
 from hasys.cli.output_translation import echo, warn
 from hasys.config import NodeConfig
-from hasys.model.coded_messages import msg
+from hasys.config.arbiter import DISK
+from hasys.guard.arbiter_storage import StorageSlot
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.node import systemd
 from hasys.node.certificate_renewal import find_local_ca
+from hasys.node.doctor.arbiter import check_sharing, lock_lifetime_of, probe_storage
+from hasys.node.doctor.host_checks import BAD, GOOD
 from hasys.node.join import JoinAttempt
 from hasys.node.post_join_cluster_summary import wait_for_cluster
 from hasys.node.systemd_unit_installer import install_service
@@ -46,7 +50,39 @@ def join(token: str | None, home: Path | None, no_ca: bool) -> None:
     config = JoinAttempt(parsed_token, home, warn).run()
     if not no_ca and config.me.is_administration_server and find_local_ca(config) is None:
         _copy_ca_key(config, parsed_token.address)
+    _check_arbiter_storage(config)
     _start_member(config)
+
+
+def _check_arbiter_storage(config: NodeConfig) -> None:
+    """Raise :class:`Refused` unless this node can use the cluster's share or bucket, if it has one."""
+    if config.arbiter is None or config.arbiter.kind == DISK:
+        return
+    try:
+        result = probe_storage(StorageSlot.from_config(config), config.members, lock_lifetime_of(config))
+    except Refused as error:
+        raise Refused(
+            msg(
+                "cli_join.arbiter_unusable",
+                "this node cannot use the arbiter: {error}. Then run this command again",
+                error=error,
+            )
+        ) from None
+    for warning in result.warnings:
+        warn(msg("cli_member.warning", "warning: {message}", message=warning))
+
+
+def _report_arbiter_sharing(config: NodeConfig) -> None:
+    """Print whether the two running nodes read each other's writes on the cluster's share or bucket, if it has one."""
+    if config.arbiter is None or config.arbiter.kind == DISK:
+        return
+    finding = check_sharing(StorageSlot.from_config(config), lock_lifetime_of(config))
+    line = msg(
+        "arbiter_disk.error", "arbiter: {error}", error=join_texts("; ", filter(None, (finding.detail, finding.fix)))
+    )
+    if finding.state == BAD:
+        raise Refused(line)
+    (echo if finding.state == GOOD else warn)(line)
 
 
 def _copy_ca_key(config: NodeConfig, inviter: str) -> None:
@@ -96,3 +132,4 @@ def _start_member(config: NodeConfig) -> None:
         return
     install_service(config.path, start=True, on_progress=echo, on_warning=warn)
     echo(wait_for_cluster(config))
+    _report_arbiter_sharing(config)

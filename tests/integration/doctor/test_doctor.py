@@ -191,7 +191,7 @@ def test_arbiter_disk_is_read_and_its_problems_are_reported(hasys: Run, tmp_path
     )  # fmt: skip
     assert result.exit_code == 0, result.output
     config = load(out / "n1")
-    assert (config.policy, config.arbiter) == ("arbiter", disk)
+    assert (config.policy, str(config.arbiter)) == ("arbiter", str(disk))
     slot = arbiter_disk.slot_from_config(config)
     assert slot is not None
     good = host_checks.check_arbiter_disk(slot, 5.0)

@@ -1,0 +1,1 @@
+"""Storage servers and substitutes for the tests of the policy ``arbiter``."""
