@@ -17,11 +17,12 @@ import click
 
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
-from hasys.config import ARBITER, GATEWAY, POLICIES, Member
+from hasys.cli.router_setup import accept_router, ask_about_assumption, recommend_policy, verify_router
+from hasys.config import ARBITER, GATEWAY, POLICIES, SAFE, Member
 from hasys.config.arbiter import parse_location
 from hasys.model.coded_messages import concat, msg
 from hasys.model.detection import Detection
-from hasys.model.errors import ConfigRefused
+from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
 from hasys.node.arbiter_setting import ArbiterOptions, read_bucket_files
@@ -35,6 +36,7 @@ from hasys.node.init_validation import (
     parse_member,
     plan_cluster,
 )
+from hasys.node.router_check import find_default_router
 
 _Answer = TypeVar("_Answer")
 _NO_ARBITER = ArbiterOptions("")
@@ -81,6 +83,8 @@ class InitOptions:
     out: Path | None = None
     router: str = ""
     detection: Detection | None = None
+    is_confirmed: bool = False
+    """Whether --yes has confirmed the conditions of the gateway policy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +120,8 @@ def prompt_for_cluster(
     cannot be used.
     """
     if any(m.runs_groups for m in options.members):
+        if options.policy == GATEWAY and not options.router:
+            options = replace(options, router=_prompt_router(options.members))
         plan_cluster(
             options.cluster or "demo",
             options.members,
@@ -135,9 +141,8 @@ def prompt_for_cluster(
         msg("init_prompt.cluster_name", "Cluster name"), lambda t: check_dns_label("cluster", t), "demo"
     )
     members = options.members if any(m.runs_groups for m in options.members) else _prompt_members(options.members)
-    policy = options.policy or _prompt_two_node_policy(members)
+    policy, router = _choose_policy(options, members)
     arbiter = options.arbiter if options.arbiter.location else _prompt_arbiter(policy)
-    router = options.router or _prompt_router(policy, members)
     profile = options.profile or _prompt_timing_profile()
     plan = plan_cluster(cluster, members, profile, policy, arbiter.location, router=router).with_detection(
         options.detection
@@ -187,7 +192,7 @@ def _prompt_members(members: tuple[Member, ...]) -> tuple[Member, ...]:
         print_message(
             msg(
                 "init_prompt.without_witness",
-                "Without one, each server keeps its groups, and an operator must move them.",
+                "Without one, the router, shared storage or an operator decides which server continues.",
             )
         )
         if count != 2 or click.confirm(translate(msg("init_prompt.has_witness", "Is there a witness")), default=True):
@@ -248,10 +253,30 @@ def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Me
     )
 
 
-def _prompt_two_node_policy(members: Sequence[Member]) -> str:
-    """Prompt for the two-node policy if the cluster consists of exactly two voting servers; otherwise return ""."""
+def _choose_policy(options: InitOptions, members: Sequence[Member]) -> tuple[str, str]:
+    """Return the two-node policy and its router. Prompt only if the cluster consists of exactly two voting servers."""
     if len(members) != 2 or not all(m.is_voter and m.runs_groups for m in members):
-        return ""
+        return options.policy, options.router
+    if options.policy == GATEWAY:
+        router = check_router_option(GATEWAY, options.router or _prompt_router(members), members)
+        accept_router(router, members, is_confirmed=options.is_confirmed, is_interactive=True)
+        return GATEWAY, router
+    if options.policy:
+        return options.policy, options.router
+    default = GATEWAY if not options.router and recommend_policy(members) else SAFE
+    while (policy := _prompt_two_node_policy(default)) == GATEWAY:
+        router, default = check_router_option(GATEWAY, options.router or _prompt_router(members), members), SAFE
+        try:
+            verify_router(router, members)
+        except Refused as error:
+            print_message(concat("  ", error))
+            continue
+        if options.is_confirmed or ask_about_assumption():
+            return GATEWAY, router
+    return policy, options.router
+
+
+def _prompt_two_node_policy(default: str) -> str:
     for name in POLICIES:
         print_message(
             concat(
@@ -262,7 +287,7 @@ def _prompt_two_node_policy(members: Sequence[Member]) -> str:
             )
         )
     policy = click.prompt(
-        translate(msg("init_prompt.policy", "Two-node policy")), type=click.Choice(list(POLICIES)), default=POLICIES[0]
+        translate(msg("init_prompt.policy", "Two-node policy")), type=click.Choice(list(POLICIES)), default=default
     )
     return str(policy)
 
@@ -301,11 +326,11 @@ def _prompt_arbiter(policy: str) -> ArbiterOptions:
     )
 
 
-def _prompt_router(policy: str, members: Sequence[Member]) -> str:
-    if policy != GATEWAY:
-        return ""
+def _prompt_router(members: Sequence[Member]) -> str:
     return _prompt_until_valid(
-        msg("init_prompt.router", "Address of the router"), lambda text: check_router_option(policy, text, members)
+        msg("init_prompt.router", "Address of the router"),
+        lambda text: check_router_option(GATEWAY, text, members),
+        find_default_router(members) or None,
     )
 
 

@@ -147,6 +147,16 @@ class PacketRouterLink:
         self._unanswered_echoes = 0
         """The number of echoes that were due since the last one returned."""
         self._has_returned_echo = False
+        self.forwarded_heartbeats = self.direct_heartbeats = 0
+        """The numbers of received heartbeats that came from the router, and from anywhere else."""
+
+    @property
+    def is_open(self) -> bool:
+        return self._socket is not None
+
+    @property
+    def has_arp_reply(self) -> bool:
+        return self._mac != NO_ROUTER
 
     @property
     def router_mac(self) -> bytes:
@@ -161,7 +171,7 @@ class PacketRouterLink:
     def problem(self) -> str:
         if problem := self._local_problem or self._send_problem:
             return problem
-        if self._mac == NO_ROUTER:
+        if not self.has_arp_reply:
             return msg("router.no_arp_reply", "router {router} does not answer ARP requests", router=self._router)
         if kind := router_frames.virtual_router_kind(self._mac):
             return msg(
@@ -261,8 +271,16 @@ class PacketRouterLink:
                     self._arp_answers.add(mac)
                 continue
             payload = router_frames.parse_udp_payload(protocol, packet)
-            if payload.startswith(MAGIC) and (not is_echo(payload) or self._accept_echo(sock, payload, source_mac)):
-                self._on_datagram(payload)
+            if not payload.startswith(MAGIC):
+                continue
+            if is_echo(payload):
+                if not self._accept_echo(sock, payload, source_mac):
+                    continue
+            elif source_mac == self._mac or source_mac in self._arp_answers:
+                self.forwarded_heartbeats += 1
+            else:
+                self.direct_heartbeats += 1
+            self._on_datagram(payload)
 
     def _accept_echo(self, sock: socket.socket, payload: bytes, source_mac: bytes) -> bool:
         """Return whether this is the first copy of an echo that the router forwarded, and no packet was dropped.

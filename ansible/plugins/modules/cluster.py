@@ -49,7 +49,12 @@ options:
     description:
       - The policy of a new two-node cluster for when one node cannot reach the other. See C(hasys docs two-nodes).
     type: str
-    choices: [safe, arbiter, alone-allowed]
+    choices: [safe, gateway, arbiter, alone-allowed]
+  router:
+    description:
+      - The IPv4 address of the router, with O(policy=gateway). The default is the default gateway.
+      - Choosing that policy confirms its conditions. See C(hasys docs gateway).
+    type: str
   arbiter:
     description: The disk that both nodes write to, with O(policy=arbiter).
     type: path
@@ -101,7 +106,8 @@ def main() -> None:
             "name": {"type": "str", "required": True},
             "members": {"type": "list", "elements": "dict", "required": True, "options": _MEMBER_SPEC},
             "profile": {"type": "str", "choices": ["default", "fast", "wan"], "default": "default"},
-            "policy": {"type": "str", "choices": ["safe", "arbiter", "alone-allowed"]},
+            "policy": {"type": "str", "choices": ["safe", "gateway", "arbiter", "alone-allowed"]},
+            "router": {"type": "str"},
             "arbiter": {"type": "path"},
         },
         supports_check_mode=True,
@@ -160,10 +166,10 @@ def _build_init_args(params: dict[str, Any]) -> list[str]:
         args += [_ROLE_OPTIONS[member["role"]], f"{member['name']}={','.join(member['addresses'])}"]
         if member["site"]:
             args += ["--site", f"{member['name']}={member['site']}"]
-    for option in ("policy", "arbiter"):
+    for option in ("policy", "router", "arbiter"):
         if params[option]:
             args += [f"--{option}", params[option]]
-    return args
+    return [*args, "--yes"] if params["policy"] == "gateway" else args
 
 
 def _build_add_args(member: dict[str, Any]) -> list[str]:

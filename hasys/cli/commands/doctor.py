@@ -26,6 +26,7 @@ from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
 from hasys.node.doctor.replication_port_lookup import replication_ports
+from hasys.node.doctor.router import check_configured_router
 from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
 from hasys.node.member_machine_verification import load_local_members
@@ -168,6 +169,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield from check_batch_space(config)
         yield from _check_quarantine(config)
     yield from check_connectivity(config)
+    yield from check_configured_router(config)
     if config.me.runs_groups:
         yield host_checks.check_watchdog(config.watchdog)
     yield from check_arbiter(config)

@@ -19,6 +19,7 @@ from hasys.cli.arbiter_options import bucket_options
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.cli.router_setup import accept_router, recommend_policy
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, POLICIES, SAFE
 from hasys.model.coded_messages import msg
 from hasys.model.detection import Detection
@@ -39,6 +40,7 @@ from hasys.node.config_discovery import load_local_config
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
 from hasys.node.init_validation import ClusterPlan, assign_sites, check_dns_label, parse_member, plan_cluster
 from hasys.node.join_server_launcher import load_local_member
+from hasys.node.router_check import find_default_router
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 
 _POLICY_NOTICES = {
@@ -114,7 +116,8 @@ _POLICY_NOTICES = {
     "--router",
     metavar="ADDRESS",
     default="",
-    help="IPv4 address of the router for --policy gateway. It must be in the subnet of both nodes.",
+    help="IPv4 address of the router for --policy gateway. It must be in the subnet of both nodes. Default: this "
+    "machine's default gateway.",
 )
 @click.option(
     "--arbiter",
@@ -153,7 +156,9 @@ _POLICY_NOTICES = {
     is_flag=True,
     help="Remove a cluster that has no groups from this machine, so that you can create it again.",
 )
-@click.option("--yes", is_flag=True, help="With --undo, do not ask for confirmation.")  # fmt: skip
+@click.option(
+    "--yes", is_flag=True, help="Do not ask for confirmation of --undo, or of the conditions of --policy gateway."
+)
 @click.pass_context
 def init(
     ctx: click.Context,
@@ -206,6 +211,8 @@ def init(
     storage = ArbiterOptions(arbiter, arbiter_endpoint, arbiter_region, arbiter_credentials, arbiter_ca)
     if not arbiter.startswith("s3://"):
         check_no_bucket_options(storage)
+    if policy == GATEWAY:
+        router = router or find_default_router(members)
     etcd = None
     if store == "etcd":
         check_etcd_compatibility(profile, policy, sites)
@@ -223,10 +230,16 @@ def init(
         out = out or node_paths.CLUSTERS_DIR / cluster
         check_directories_absent(plan, out)
         plan = add_arbiter(plan, storage, _print_warning)
+        if plan.router:
+            accept_router(plan.router, plan.members, is_confirmed=yes, is_interactive=_is_interactive())
+        elif plan.policy and not policy and start is not False:
+            recommend_policy(plan.members)
     elif _is_interactive() and etcd is None:
         from hasys.cli.init_prompts import InitOptions, prompt_for_cluster
 
-        options = InitOptions(cluster, tuple(members), profile, policy, storage, out, router, detection)
+        options = InitOptions(
+            cluster, tuple(members), profile, policy, storage, out, router, detection, is_confirmed=yes
+        )
         plan, out, first_group = prompt_for_cluster(options, check_directories_absent)
     else:
         raise click.UsageError(

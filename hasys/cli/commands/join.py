@@ -18,6 +18,7 @@ from hasys.node import systemd
 from hasys.node.certificate_renewal import find_local_ca
 from hasys.node.doctor.arbiter import check_sharing, lock_lifetime_of, probe_storage
 from hasys.node.doctor.host_checks import BAD, GOOD
+from hasys.node.doctor.router import check_configured_router
 from hasys.node.join import JoinAttempt
 from hasys.node.post_join_cluster_summary import wait_for_cluster
 from hasys.node.systemd_unit_installer import install_service
@@ -48,6 +49,7 @@ def join(token: str | None, home: Path | None, no_ca: bool) -> None:
             )
         )
     config = JoinAttempt(parsed_token, home, warn).run()
+    _report_router(config)
     if not no_ca and config.me.is_administration_server and find_local_ca(config) is None:
         _copy_ca_key(config, parsed_token.address)
     _check_arbiter_storage(config)
@@ -105,6 +107,16 @@ def _copy_ca_key(config: NodeConfig, inviter: str) -> None:
     if source:
         directory = config.path.parent.parent / "ca"
         echo(msg("cli_cert.ca_copied", "copied the CA key from {node} to {path}", node=source, path=directory))
+
+
+def _report_router(config: NodeConfig) -> None:
+    """Print the result of the router test. A failure does not prevent the join, because the cluster stays safe."""
+    for finding in check_configured_router(config):
+        if finding.fix:
+            text = join_texts("; ", (finding.detail, finding.fix))
+            warn(msg("cli_member.warning", "warning: {message}", message=text))
+        else:
+            echo(finding.detail)
 
 
 def _start_member(config: NodeConfig) -> None:

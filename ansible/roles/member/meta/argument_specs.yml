@@ -45,7 +45,10 @@ argument_specs:
       hasys_policy:
         description: The policy of a new two-node cluster for when one node cannot reach the other.
         type: str
-        choices: [safe, arbiter, alone-allowed]
+        choices: [safe, gateway, arbiter, alone-allowed]
+      hasys_router:
+        description: The IPv4 address of the router, with the policy C(gateway). The default is the default gateway.
+        type: str
       hasys_arbiter:
         description: The disk that both nodes write to, with the policy C(arbiter).
         type: path

@@ -41,6 +41,7 @@
     members: "{{ groups[hasys_group] | map('extract', hostvars) | hasys.cluster.members }}"
     profile: "{{ hasys_profile }}"
     policy: "{{ hasys_policy | default(omit) }}"
+    router: "{{ hasys_router | default(omit) }}"
     arbiter: "{{ hasys_arbiter | default(omit) }}"
   delegate_to: "{{ hasys_first }}"
   run_once: true
