@@ -86,7 +86,10 @@ class Gateway:
         self._counts, self._on_effects = counts, on_effects
         self._timer: Timer | None = None
         self._timer_at = self._retry_write_at = 0.0
-        self._echoes_seen_at = self._started_at = loop.now()
+        self._echoes_seen_at = self._peer_echoes_seen_at = self._started_at = loop.now()
+        self._forwarded_count, self._forwarded_at = 0, loop.now()
+        self._is_filtered = False
+        """Whether the router returns echoes but does not forward the peer's heartbeats, which violates assumption G."""
         self._last_datagram, self._write_error = b"", ""
 
     def start(self) -> None:
@@ -131,7 +134,16 @@ class Gateway:
             return msg("gateway.wrong_key", "{node} has another lease secret", node=peer)
         if self._is_peer_lost(now):
             return msg("gateway.no_heartbeats", "no heartbeats are exchanged with {node}", node=peer)
+        if self._is_filtered:
+            return msg(
+                "gateway.not_forwarded",
+                "router {router} does not forward the heartbeats of {node}; remove the ACL between the nodes",
+                router=router,
+                node=peer,
+            )
         if lease.peer is None or now - self._echoes_seen_at < PROBLEM_DELAY_TTLS * lease.ttl:
+            if now - self._peer_echoes_seen_at > PROBLEM_DELAY_TTLS * lease.ttl:
+                return msg("gateway.peer_without_echoes", "{node} receives no echoes from the router", node=peer)
             return self._capacity_problem()
         if lease.peer.router not in (lease.router, NO_ROUTER):
             return msg(
@@ -174,18 +186,36 @@ class Gateway:
     def _send(self) -> None:
         rights, link, codec, now = self.rights, self._deps.link, self._deps.codec, self._loop.now()
         self._timer = None
-        if rights.lease.has_echoes(now):
-            self._echoes_seen_at = now
+        self._observe_router(now)
         link.maintain(now, may_change_router=now - self._echoes_seen_at > SILENCE_TTLS * rights.lease.ttl)
         rights.lease.router = link.router_mac
         effects = rights.update(now)
         heartbeat, echo = rights.next_datagrams(now)
         datagram = codec.encode_heartbeat(heartbeat)
         # An echo vouches for the heartbeat before it, so it must not travel alone.
-        if link.send_to_peer(datagram) and echo is not None:
+        if link.send_to_peer(datagram) and echo is not None and not self._is_filtered:
             link.send_to_self(codec.encode_echo(echo, len(datagram)))
         self._sockets.send([rights.peer_name], datagram, now)
         self._finish_step(effects)
+
+    def _observe_router(self, now: float) -> None:
+        """Record when each node last had echoes, and whether the router filters the peer's heartbeats.
+
+        A filter is visible only while the heartbeats still arrive directly. This node then sends no echoes until a
+        heartbeat passes the router again, so that the later loss of the direct paths causes no takeover.
+        """
+        lease, forwarded_count = self.rights.lease, self._deps.link.forwarded_heartbeats
+        peer = lease.peer if lease.is_peer_heard(now) else None
+        if lease.has_echoes(now):
+            self._echoes_seen_at = now
+        if peer is None or peer.has_echoes:
+            self._peer_echoes_seen_at = now
+        if forwarded_count != self._forwarded_count:
+            self._forwarded_count, self._forwarded_at, self._is_filtered = forwarded_count, now, False
+        elif peer is None or not peer.has_echoes or not lease.has_echoes(now):
+            self._forwarded_at = now
+        elif now - self._forwarded_at > PROBLEM_DELAY_TTLS * lease.ttl:
+            self._is_filtered = True
 
     def _on_datagram(self, data: bytes) -> None:
         if data == self._last_datagram:

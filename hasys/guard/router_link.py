@@ -48,6 +48,10 @@ class RouterLink(Protocol):
     def problem(self) -> str:
         """Why no frame can be sent to the router, or ""."""
 
+    @property
+    def forwarded_heartbeats(self) -> int:
+        """The number of heartbeats that have arrived through the router."""
+
     def open(self, on_datagram: Callable[[bytes], None]) -> None:
         """Start to pass the payload of each received heartbeat and echo to ``on_datagram``, in order of arrival."""
 
