@@ -7,17 +7,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from hasys.api.schema.prose_fields import set_prose
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.client import GuardClient, GuardUnavailable, connect
 from hasys.guard.protocol import EndOverride
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.farm_names import farm_of, instance_name
 from hasys.node import database_override
@@ -148,6 +148,34 @@ async def merge_local_guard_status(status: api.StatusResponse) -> None:
                     policy=status.cluster.policy,
                 )
                 set_prose(group, reason=reason)
+            elif wait := _explain_gateway_wait(node.name, group.name, guard_status):
+                set_prose(group, reason=join_texts("; ", filter(None, (wait, get_prose(group, "reason")))))
+
+
+def _explain_gateway_wait(node: str, group: str, guard_status: Mapping[str, Any]) -> str:
+    """Return the rule of the ``gateway`` policy that keeps the node from starting the group, or "" if none does."""
+    gateway = guard_status.get("gateway")
+    if not gateway or group in gateway["sole_owner"]:
+        return ""
+    if gateway["peer_heard"]:
+        return msg(
+            "local_override.gateway_peer_alive",
+            "{node} does not take over, because the other node's heartbeats arrive; check the firewalls",
+            node=node,
+        )
+    if group in gateway["armed"]:
+        return ""
+    if group in guard_status.get("tokens", ()):
+        cause = msg("local_override.gateway_maybe_taken", "the other node may have taken the group over")
+    else:
+        cause = msg("local_override.gateway_not_armed", "the other node may have continued alone")
+    return msg(
+        "local_override.gateway_waits",
+        "{node} waits, because {cause}; if that node is off, run 'hasys failover {group} --force --to {node}'",
+        node=node,
+        cause=cause,
+        group=group,
+    )
 
 
 async def send_override_request(

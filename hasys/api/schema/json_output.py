@@ -9,6 +9,7 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, seconds
+from hasys.model.two_node_assumptions import assumption_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -68,6 +69,7 @@ def _cluster_json(cluster: api.ClusterView) -> dict[str, Any]:
             "heir",
             "behind",
         ),
+        "assumption": assumption_of(cluster.policy),
         "failoverBound": format_failover_bound(cluster),
         "detection": {
             "interval": format_duration(cluster.detection.interval) if cluster.HasField("detection") else "",

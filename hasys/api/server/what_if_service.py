@@ -153,13 +153,10 @@ class WhatIfService:
                 entry.longest.CopyFrom(duration(round(longest, 3)))
 
     def _max_move_duration(self, group: Group, outcome: what_if.Prediction, view: ClusterView) -> float:
-        """Return the upper bound, in seconds, that the settings put on the predicted move of a group.
-
-        With two nodes, the leader knows one only for a graceful move.
-        """
+        """Return the upper bound, in seconds, that the settings put on the predicted move of a group."""
         if outcome.is_graceful:
             return group.stop_timeout + self._status.failover_bound(group, view)
-        return math.inf if view.uses_tokens or outcome.reason else self._status.failover_bound(group, view)
+        return math.inf if outcome.reason else self._status.loss_bound(group, view)
 
 
 def last_move_durations(newest_first: Iterable[pb.Event]) -> dict[tuple[str, bool], float]:

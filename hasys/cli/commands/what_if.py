@@ -16,8 +16,10 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import translate
+from hasys.config import GATEWAY
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
+from hasys.model.two_node_assumptions import assumption_of, describe_assumption
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.site_switchover import FIRST_SITE_LABEL
@@ -53,13 +55,29 @@ def what_if(node: str, interface: str, site: bool, output: str) -> None:
                 "--site requires a NODE at that site and cannot be combined with --interface",
             )
         )
-    responses = run_with_client(lambda cluster: _forecast_failures(cluster, node, interface, site=site))
+
+    async def forecast(cluster: ClusterClient) -> tuple[str, list[tuple[str, api.WhatIfResponse]]]:
+        status = await cluster.status()
+        return status.cluster.policy, await _forecast_failures(cluster, status, node, interface, site=site)
+
+    policy, responses = run_with_client(forecast)
     if output == "json":
         forecasts = [(name, [_forecast_json(group) for group in response.groups]) for name, response in responses]
-        print_json([{"lost": name, "interface": interface, "groups": groups} for name, groups in forecasts])
+        shared = {"interface": interface, "assumption": assumption_of(policy)}
+        print_json([{"lost": name, **shared, "groups": groups} for name, groups in forecasts])
         return
     rows = [row for name, response in responses for row in _failure_rows(f"{name} {interface}".rstrip(), response)]
     print_table(("LOST", *_COLUMNS), rows)
+    if assumption := describe_assumption(policy):
+        print_message(assumption)
+    if policy == GATEWAY:
+        print_message(
+            msg(
+                "cli_what_if.gateway_limit",
+                "the Active of a redundant group stops if it loses the router and its peer together, and does not "
+                "start again without the peer or 'hasys failover --force'",
+            )
+        )
 
 
 def print_dry_run(spec: pb.OperationSpec, title: str) -> None:
@@ -96,16 +114,16 @@ async def _database_status_messages(cluster: ClusterClient, groups: Collection[s
 
 
 async def _forecast_failures(
-    cluster: ClusterClient, node: str, interface: str, *, site: bool
+    cluster: ClusterClient, status: api.StatusResponse, node: str, interface: str, *, site: bool
 ) -> list[tuple[str, api.WhatIfResponse]]:
     """Return the name of each simulated failure with the leader's forecast for it."""
     if site:
-        site_by_node = {view.name: view.site or FIRST_SITE_LABEL for view in (await cluster.status()).nodes}
+        site_by_node = {view.name: view.site or FIRST_SITE_LABEL for view in status.nodes}
         return [(site_by_node.get(node, node), await cluster.what_if(api.WhatIfRequest(site_of=node)))]
     if interface:
         unplugged = api.NodeInterface(node=node, interface=interface)
         return [(node, await cluster.what_if(api.WhatIfRequest(unplugged=unplugged)))]
-    names = [node] if node else [view.name for view in (await cluster.status()).nodes]
+    names = [node] if node else [view.name for view in status.nodes]
     return [(name, await cluster.what_if(api.WhatIfRequest(lost=name))) for name in names]
 
 

@@ -32,6 +32,7 @@ from hasys.cli.output.printing import (
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.two_node_assumptions import describe_assumption
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -56,7 +57,10 @@ def render_status(
     events.
     """
     nodes = [_node_row(node, has_leader=bool(status.cluster.leader)) for node in status.nodes]
-    parts: list[object] = [_cluster_summary(status.cluster), Text()]
+    parts: list[object] = [_cluster_summary(status.cluster)]
+    if assumption := describe_assumption(status.cluster.policy):
+        parts += [_translated_text(assumption, style="dim")]
+    parts += [Text()]
     parts += [make_table(("NODE", "ROLE", "STATE", "LEASE", "GUARD", "VERSION", "MESSAGE"), nodes)]
     parts += [Text()]
     if status.groups:

@@ -16,7 +16,7 @@ from hasys.cli.commands.operations import format_outcome, reword_operation_error
 from hasys.cli.output.printing import styled_state
 from hasys.cli.output_translation import translate
 from hasys.cli.top.actions import KEY_ACTIONS, ActionPrompt, prompt_for_key
-from hasys.cli.top.cluster_state import COLUMNS, Row, Subject, build_rows, format_headline
+from hasys.cli.top.cluster_state import COLUMNS, Row, Subject, build_rows, format_assumption, format_headline
 from hasys.cli.top.details import render_details
 from hasys.cli.top.screens import ConfirmationScreen, DetailScreen
 from hasys.cli.top.status_feed import SnapshotFeed
@@ -32,7 +32,7 @@ _COLORED_COLUMNS = ("PHASE", "STATE", "FAILOVER")
 _HINT = msg("top.hint", "Tab: next table   Enter: details   Escape: back")
 
 _CSS = """
-#headline { height: auto; max-height: 2; text-style: bold; }
+#headline { height: auto; max-height: 4; text-style: bold; }
 #note { height: auto; max-height: 8; }
 Input { height: 1; border: none; padding: 0; display: none; }
 Input:focus { border: none; }
@@ -184,12 +184,10 @@ class TopApp(App[None]):
             if self._filter_text
             else ""
         )
-        return (
-            translate(
-                format_headline(self.feed.snapshot, asyncio.get_running_loop().time() - self.feed.last_response_at)
-            )
-            + filtered
-        )
+        response_age = asyncio.get_running_loop().time() - self.feed.last_response_at
+        headline = translate(format_headline(self.feed.snapshot, response_age)) + filtered
+        assumption = format_assumption(self.feed.snapshot)
+        return f"{headline}\n{translate(assumption)}" if assumption else headline
 
     def _show_status_message(self, text: str) -> None:
         self.screen_stack[0].query_one("#note", Static).update(translate(text))

@@ -18,6 +18,7 @@ from hasys.cli.output.cluster_status_tables import (
 from hasys.cli.output.printing import TimeFormatter, format_short_time
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.two_node_assumptions import describe_assumption
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -179,6 +180,11 @@ def _event_rows(snapshot: ClusterSnapshot) -> list[Row]:
         Row(e.metadata.name, (format_time(e.time), e.reason, get_prose(e, "message")))
         for e in reversed(snapshot.events)
     ]
+
+
+def format_assumption(snapshot: ClusterSnapshot) -> str:
+    """Return the line below the headline, which names the assumption of a two-node policy, or ""."""
+    return describe_assumption(snapshot.status.cluster.policy)
 
 
 def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:

@@ -16,15 +16,17 @@ from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
-from hasys.config import NodeConfig
+from hasys.config import GATEWAY, NodeConfig
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
+from hasys.model.detection import detection_seconds
 from hasys.model.farm_names import node_of
 from hasys.model.message_codes import Code
 from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fault
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.timing import add_clock_drift_margin
 from hasys.placement import network_fault_failover
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
@@ -329,8 +331,7 @@ class StatusBuilder:
         result.notable_differences = sum(
             not item.is_breaking and item.acceptance is None for item in differences.evaluate(group)
         )
-        bound = self._compute_failover_bound(info, view, overrun)
-        if not view.uses_tokens and bound < math.inf:  # otherwise failover waits for an operator, without a bound
+        if (bound := self._compute_loss_bound(info, view, overrun)) < math.inf:
             result.failover_bound.CopyFrom(_rounded_duration(bound))
         return result
 
@@ -358,6 +359,21 @@ class StatusBuilder:
         added last.
         """
         return self._compute_failover_bound(group, view, self._post_lease_active_time(group.name))
+
+    def loss_bound(self, group: Group, view: ClusterView) -> float:
+        """Return the bound that applies to the loss of the group's node, which is infinite if there is none.
+
+        Of the two-node policies, only ``gateway`` has one. It holds as long as the router returns every echo.
+        """
+        return self._compute_loss_bound(group, view, self._post_lease_active_time(group.name))
+
+    def _compute_loss_bound(self, group: Group, view: ClusterView, overrun: float) -> float:
+        if not view.uses_tokens:
+            return self._compute_failover_bound(group, view, overrun)
+        if self._config.policy != GATEWAY:
+            return math.inf
+        wait = add_clock_drift_margin(detection_seconds(view.timing, GATEWAY) + overrun)
+        return wait + self._compute_failover_bound(group, view, 0.0)
 
     def _post_lease_active_time(self, group: str) -> float:
         """Return the seconds for which the group's resources can stay active on its node after the node is lost."""

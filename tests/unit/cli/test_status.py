@@ -11,6 +11,7 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
+from hasys.config import TAKEOVER_POLICIES
 from hasys.model.cluster_view import ResourceState
 from hasys.model.placement_records import NodeState, Phase
 from tests import ROOT
@@ -69,6 +70,16 @@ def test_two_node_policy_is_shown(hasys: Run, cluster: FakeCluster) -> None:
     assert has_message(hasys("status").stdout, "status_view.policy", policy="safe")
     cluster.view.cluster.quorum = False
     assert has_message(hasys("status").stdout, "status_view.no_quorum_groups_kept")
+
+
+@pytest.mark.parametrize("policy", TAKEOVER_POLICIES)
+def test_assumption_of_two_node_policy_is_shown(hasys: Run, cluster: FakeCluster, policy: str) -> None:
+    cluster.view = contract_view()
+    assert json.loads(hasys("status", "-o", "json").stdout)["cluster"]["assumption"] == ""
+    cluster.view.cluster.policy = policy
+    assumption = json.loads(hasys("status", "-o", "json").stdout)["cluster"]["assumption"]
+    assert assumption
+    assert has_message(" ".join(hasys("status").stdout.split()), "assumption.line", assumption=assumption)
 
 
 @proves("A30")

@@ -182,6 +182,13 @@ function MembersPanel({ cluster, unreachable }: { cluster: Cluster; unreachable:
 
 const REFETCH_INTERVAL_MS = 3000
 
+/** The text of the assumption under which each two-node policy prevents a split brain. */
+const ASSUMPTIONS = new Map([
+  ['gateway', 'cluster.assumesGateway'],
+  ['arbiter', 'cluster.assumesArbiter'],
+  ['alone-allowed', 'cluster.assumesLink'],
+])
+
 function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachable: boolean }) {
   const { t, translateLabel, duration } = useI18n()
   const firstGroup = [...cluster.groups.keys()][0] ?? '' // Only the cluster part of the response is used.
@@ -193,6 +200,7 @@ function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachabl
     retry: false,
   }).data
   const view = cluster.view
+  const assumption = ASSUMPTIONS.get(view?.policy ?? '')
   const commits = status?.cluster?.commits
   const versions = [
     ...new Set([...cluster.nodes.values()].map((node) => node.version).filter(Boolean)),
@@ -205,6 +213,7 @@ function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachabl
           [t('cluster.quorum'), t(view?.quorum ? 'cluster.yes' : 'cluster.no')],
           [t('cluster.voters'), view?.voters],
           [t('cluster.policy'), view?.policy && translateLabel(view.policy)],
+          [t('cluster.assumption'), assumption && t(assumption)],
           [t('cluster.profile'), view?.profile],
           [t('cluster.detectionTime'), view?.detectionTime && duration(view.detectionTime)],
           [
