@@ -102,6 +102,10 @@ class ClaimTable:
         claim = self._claims.get(group)
         return claim is not None and claim.owned
 
+    def is_sole_owner(self, group: str) -> bool:
+        """Return False, because a lock on the disk can expire."""
+        return False
+
     def is_claimed_by_peer(self, group: str) -> bool:
         """Return whether the peer's block, as last read, has a claim for the group."""
         return self.peer is not None and group in self.peer.claims

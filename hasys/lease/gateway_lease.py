@@ -100,14 +100,14 @@ class PairLease:
         if len(self._newest_seqs) > _MAX_BOOTS:
             self._newest_seqs.popitem(last=False)
         is_current = self._is_current(heartbeat, now)
-        if self._is_sign_of_life(heartbeat, is_current=is_current):
+        if is_current or heartbeat.has_lease:  # Otherwise the peer sends but does not receive, and has stopped.
             self._restart_silence(now, heartbeat.ttl)
         if not is_current:
             return False
         self.peer, self.applied_at, self.is_peer_excluded = heartbeat, now, False
         if heartbeat.answered in self._sent:
             sent_at, self.answered = self._sent[heartbeat.answered]
-            self._on_answer(sent_at + self.answered.ttl)
+            self.until = max(self.until, sent_at + self.answered.ttl)
         return True
 
     def on_wrong_key(self, now: float) -> None:
@@ -121,13 +121,6 @@ class PairLease:
         # Boots have no order. One that has received a heartbeat sent since the last application is the later one.
         is_later = self.peer is None or self.peer.boot == heartbeat.boot or quoted_at > self.applied_at
         return is_later and now - quoted_at <= self.ttl
-
-    def _is_sign_of_life(self, heartbeat: Heartbeat, *, is_current: bool) -> bool:
-        """Return False for a peer that sends but does not receive, because its lease has ended and stays so."""
-        return is_current or heartbeat.has_lease
-
-    def _on_answer(self, until: float) -> None:
-        self.until = max(self.until, until)
 
     def _restart_silence(self, now: float, peer_ttl: float) -> None:
         silence = SILENCE_TTLS * max(self.ttl, peer_ttl)
@@ -155,25 +148,12 @@ class PairLease:
         previous = self._echoes[index - 1] if index else None
         if previous is None or not previous.has_returned or sent.sent_at - previous.sent_at > 4 * self.interval:
             self._echoes_complete_since = max(self._echoes_complete_since, sent.sent_at)
-        if not self._are_enough_echoes_returning():
+        if sum(recent.has_returned for recent in self._echoes) < ECHOES_REQUIRED:
             return False
         self._echo_sent_at = max(self._echo_sent_at, sent.sent_at)
-        excluded = self._has_lease_for_exclusion(now) and self._is_silence_proven(sent.sent_at)
-        self._extend_by_echo(sent.sent_at, now)
+        if self.answered is None or self.until <= now:
+            return False  # The peer may have excluded this node, so only an exchange can revive the lease.
+        self.until = max(self.until, sent.sent_at + self.answered.ttl)
+        excluded = sent.sent_at >= max(self._silence_ends_at, self._echoes_complete_since + self._silence)
         self.is_peer_excluded |= excluded
         return excluded
-
-    def _are_enough_echoes_returning(self) -> bool:
-        return sum(sent.has_returned for sent in self._echoes) >= ECHOES_REQUIRED
-
-    def _has_lease_for_exclusion(self, now: float) -> bool:
-        """Return whether the lease is valid. Otherwise the peer may have excluded this node."""
-        return self.until > now
-
-    def _is_silence_proven(self, echo_sent_at: float) -> bool:
-        return echo_sent_at >= max(self._silence_ends_at, self._echoes_complete_since + self._silence)
-
-    def _extend_by_echo(self, sent_at: float, now: float) -> None:
-        """Extend a valid lease. An expired one stays expired, because the peer may have taken over meanwhile."""
-        if self.until > now and self.answered is not None:
-            self.until = max(self.until, sent_at + self.answered.ttl)

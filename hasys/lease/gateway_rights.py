@@ -23,6 +23,8 @@ _DISTANT_PAST = float("-inf")
 _NOTHING = GroupState(0)
 _MIN_GAP_INTERVALS = 1 / 8
 """The shortest time between two heartbeats, as a fraction of their period."""
+_DEAF_INTERVALS = 3
+"""The number of periods without an applied heartbeat after which a node no longer expects an answer."""
 
 
 class GatewayRights:
@@ -64,9 +66,13 @@ class GatewayRights:
 
     def valid_until(self, group: str) -> float:
         """Return the time on the local clock until which this node may act for the group without a grant."""
-        if self.records.is_durable(group) and group not in self._undecided:
+        if self.is_sole_owner(group):
             return self._renewed_at + self.lease.ttl
         return _DISTANT_PAST if self._may_belong_to_peer(group) else self.lease.until
+
+    def is_sole_owner(self, group: str) -> bool:
+        """Return whether this node has a durable record for the group that the peer does not dispute."""
+        return self.records.is_durable(group) and group not in self._undecided
 
     def drop(self, group: str) -> None:
         """Delete the group's record. This node does not act for the group until it gets it again."""
@@ -180,7 +186,7 @@ class GatewayRights:
             if not was_excluded and (answered is None or GroupState.RUNNING not in answered.state_of(group)):
                 continue
             loses = self._loses_conflict(group, held[group], peer)
-            if GroupState.RUNNING in peer:
+            if loses or GroupState.RUNNING in peer:
                 conflicts.add(group)
                 if group not in self._conflicts:
                     loser = self.holder.node if loses else self.peer_name
@@ -219,11 +225,14 @@ class GatewayRights:
     def _update_records(self, now: float) -> None:
         holder, desired = self.holder, self.records.desired
         held, tokens = holder.held_groups(), holder.tokens()
-        self._offered = set()
-        for group in tokens:
+        # Withdrawing an offer helps only if the answer arrives. A node that cannot receive would merely prevent the
+        # takeover that it needs.
+        is_deaf = now - self.lease.applied_at > _DEAF_INTERVALS * self.lease.interval
+        self._offered = self._offered & tokens.keys() if is_deaf and not self.lease.is_peer_excluded else set()
+        for group in tokens.keys() - self._offered:
             if self._can_offer(group, held.get(group), now):
                 desired.pop(group, None)
-                if self._is_record_deleted(group):
+                if group not in self.records.reported:
                     self._offered.add(group)
             elif group not in desired and self._may_become_sole_owner(group):
                 desired[group] = False
@@ -251,11 +260,9 @@ class GatewayRights:
             and self._peer_state(group) == GroupState.WANTED
             and group not in self._standalone
             and group not in self._superseded
-            and (held is None or held.override is None)
+            and held is not None  # The programs of a sole owner whose right has expired are not fenced.
+            and held.override is None
         )
-
-    def _is_record_deleted(self, group: str) -> bool:
-        return group not in self.records.reported
 
     def _may_become_sole_owner(self, group: str) -> bool:
         """Return whether the peer has nothing of the group, and can no longer take it over."""
@@ -302,7 +309,7 @@ class GatewayRights:
     def _may_start(self, group: str, fencing_wait: float, now: float) -> bool:
         is_alone = self._have_grants_expired(now) if group in self._fresh_takeovers else self.holder.is_isolated(now)
         waited = now >= self._waits_since.get(group, _DISTANT_PAST) + add_clock_drift_margin(fencing_wait)
-        return is_alone and waited and self.records.is_durable(group) and group not in self._undecided
+        return is_alone and waited and self.is_sole_owner(group)
 
     # ------------------------------------------------------------------ Queries
     @property

@@ -57,6 +57,7 @@ class ExpiryAction(Enum):
 
     FENCE = "the group is fenced"
     BLOCK = "the kernel blocks its addresses; nothing is stopped, because no other node may hold the group"
+    FENCE_UNLESS_SOLE_OWNER = "the group is fenced; with a sole-owner record, the kernel only blocks its addresses"
 
 
 class ProbeEffect(Enum):
@@ -110,13 +111,13 @@ def _policy_rules(freed_by: ReassignmentCondition, **others: HoldRule) -> Mappin
     }
 
 
-def _lock_policy_rules(takeover_source: str) -> Mapping[HoldBasis, HoldRule]:
+def _lock_policy_rules(takeover_source: str, on_token_expiry: ExpiryAction) -> Mapping[HoldBasis, HoldRule]:
     """Return the rules of a policy under which a node needs a lock to act without a leader."""
     freed_by = ReassignmentCondition.FRESH_REPORT
     token_sources = RenewalSource.GRANTS | RenewalSource.LOCK
     return _policy_rules(
         freed_by,
-        TOKEN=HoldRule(_OWNERSHIP_SOURCE, token_sources, ExpiryAction.FENCE, ProbeEffect.REVOKE, freed_by),
+        TOKEN=HoldRule(_OWNERSHIP_SOURCE, token_sources, on_token_expiry, ProbeEffect.REVOKE, freed_by),
         TAKEOVER=HoldRule(takeover_source, RenewalSource.LOCK, ExpiryAction.FENCE, ProbeEffect.IGNORE, freed_by),
     )
 
@@ -143,10 +144,12 @@ RULES_BY_POLICY: Mapping[str, Mapping[HoldBasis, HoldRule]] = {
         ),
     ),
     ARBITER: _lock_policy_rules(
-        "this node, after it won the lock from the other node, which stopped writing to the arbiter disk"
+        "this node, after it won the lock from the other node, which stopped writing to the arbiter disk",
+        ExpiryAction.FENCE,
     ),
     GATEWAY: _lock_policy_rules(
-        "this node, after the other node offered the group and then fell silent while the router returned every echo"
+        "this node, after the other node offered the group and then fell silent while the router returned every echo",
+        ExpiryAction.FENCE_UNLESS_SOLE_OWNER,
     ),
 }
 

@@ -76,6 +76,9 @@ class GroupLocks(Protocol):
     def drop(self, group: str) -> None:
         """Give up the claim on the group."""
 
+    def is_sole_owner(self, group: str) -> bool:
+        """Return whether the peer cannot take the group over, however long this node is silent."""
+
 
 class LeaseHolder:
     """Holds the lease of one node.
@@ -154,7 +157,10 @@ class LeaseHolder:
             if late < 0:
                 continue
             self._awake_since = now
-            if self.rules[held.right].on_expiry is ExpiryAction.BLOCK:
+            on_expiry = self.rules[held.right].on_expiry
+            if on_expiry is ExpiryAction.BLOCK or (
+                on_expiry is ExpiryAction.FENCE_UNLESS_SOLE_OWNER and self.locks.is_sole_owner(group)
+            ):
                 del self._held[group]
             else:
                 delay_note = (

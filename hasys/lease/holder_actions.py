@@ -104,7 +104,7 @@ class SetBuckets:
 
 @dataclass(frozen=True, slots=True)
 class SplitBrainDetected:
-    """Both nodes are running the group, which the policy should have prevented. ``loser`` is the node that stops."""
+    """Both nodes have had the right to run the group, which the policy should prevent. ``loser`` stops it."""
 
     group: str
     epoch: int

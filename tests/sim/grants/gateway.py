@@ -102,6 +102,8 @@ class GatewayProcess:
     def receive(self, message: Heartbeat | Echo) -> None:
         if isinstance(message, Echo):
             self.step(lambda now: self.rights.on_echo(message, now))
+        elif self.simulation.has_wrong_key:
+            self.step(lambda now: self.rights.lease.on_wrong_key(now) or [])
         elif self.rights.lease.is_new(message):
             self.step(lambda now: self.rights.on_heartbeat(message, now))
 
@@ -174,6 +176,7 @@ class GatewaySimulation(ArbiterSimulation):
     policy = "gateway"
     recovery_ttls = RECOVERY_TTLS
     fencing_wait = 0.0
+    has_wrong_key = False
 
     def __init__(
         self, seed: int, components: GatewayComponents | None = None, focus: str = "", *, trace: bool = False
@@ -182,6 +185,7 @@ class GatewaySimulation(ArbiterSimulation):
         self.processes: dict[str, GatewayProcess] = {}
         self.record_files: dict[str, dict[str, bool]] = {node: {} for node in NODES}
         self.split_brains: list[SplitBrainDetected] = []
+        self.counters: dict[str, ReplicatedCounter] = {}
         self.token_groups: dict[str, set[str]] = {node: set() for node in NODES}
         super().__init__(seed, self.gateway_components, focus, trace=trace)
         self.counters = {group: ReplicatedCounter(self, group) for group in self.groups}
@@ -206,13 +210,12 @@ class GatewaySimulation(ArbiterSimulation):
         return self.disk_write_seconds()
 
     def standby_groups(self, node: str) -> Mapping[str, float]:
-        counters = getattr(self, "counters", {})
-        groups = super().standby_groups(node)
-        return {g: self.fencing_wait for g in groups if g in counters and node not in counters[g].known_stale}
+        stale = {group for group, counter in self.counters.items() if node in counter.known_stale}
+        return dict.fromkeys(sorted(super().standby_groups(node).keys() - stale), self.fencing_wait)
 
     def check_disks(self) -> None:
         for node, tokens in self.disks.items():
-            for group in self.token_groups[node] - tokens.keys():
+            for group in (self.token_groups[node] - tokens.keys()) & self.counters.keys():
                 self.counters[group].on_token_removed(node)
             self.token_groups[node] = set(tokens)
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from hasys.lease.group_hold_rules import HoldBasis
 from tests.sim.grants.gateway_network import NODES, peer_of
 from tests.sim.grants.world import Violation
 
@@ -29,6 +28,7 @@ class ReplicatedCounter:
     """The nodes that believe that they own the in-sync set."""
     known_stale: set[str] = field(default_factory=set)
     """The nodes that have learned from the store that their replica is stale."""
+    replicated_at: float = 0.0
     is_replicating: bool = True
     """False while the replication connection alone is broken."""
     agents_compare: bool = True
@@ -43,7 +43,7 @@ class ReplicatedCounter:
         if node is None or process is None or held is None:
             return
         peer = peer_of(node)
-        if held.right is HoldBasis.TAKEOVER:
+        if held.override is not None:
             self.owners.add(node)
         elif process.holder.lease_status(process.guard.time())[0] and self.owners != {node}:
             if not (self.agents_compare and self._can_replicate()):
@@ -58,7 +58,8 @@ class ReplicatedCounter:
             self.known_stale.clear()
             self.owners = {node}
             process.set_standalone(self.group, standalone=False)
-        elif process.set_standalone(self.group, standalone=True):
+            self.replicated_at = simulation.world.now
+        elif self._has_replication_failed() and process.set_standalone(self.group, standalone=True):
             self.values[node] = self.acknowledged = self.values[node] + 1
 
     def on_token_removed(self, node: str) -> None:
@@ -67,6 +68,10 @@ class ReplicatedCounter:
         if self.agents_compare and self.values[peer] < self.values[node]:
             self.known_stale.add(peer)
             self.owners.discard(peer)
+
+    def _has_replication_failed(self) -> bool:
+        """Return whether the connection was reset or has timed out. The real timeout is longer than a TTL."""
+        return not self.is_replicating or self.simulation.world.now - self.replicated_at > self.simulation.ttl / 2
 
     def _can_replicate(self) -> bool:
         simulation = self.simulation

@@ -17,7 +17,7 @@ def peer_of(node: str) -> str:
 
 @dataclass
 class RouterNetwork:
-    """Decides which datagrams arrive. Every state satisfies assumption G unless ``is_split`` is set."""
+    """Decides which datagrams arrive. Only ``is_split`` and ``without_heartbeats`` can violate assumption G."""
 
     world: World
     has_direct_link: bool = False
@@ -30,10 +30,10 @@ class RouterNetwork:
     router_macs: dict[str, bytes] = field(default_factory=lambda: dict.fromkeys(NODES, ROUTER_MAC))
     is_split: bool = False
     """Whether each node reaches a router, but nothing passes between the nodes."""
-    drops_heartbeats: bool = False
-    """Whether a filter drops only the guards' heartbeats, which violates G but leaves the stores connected."""
-    heartbeat_delay: dict[str, Callable[[], float]] = field(default_factory=dict)
-    """Returns an additional delay for each heartbeat of a node."""
+    without_heartbeats: set[str] = field(default_factory=set)
+    """The nodes whose heartbeats a filter drops. This can violate G, but leaves the stores connected."""
+    heartbeat_delays: dict[str, float] = field(default_factory=dict)
+    """An additional delay for the heartbeats of each node."""
     _store_cuts: set[tuple[str, str]] = field(default_factory=set)
 
     def is_connected(self, source: str, target: str) -> bool:
@@ -47,9 +47,9 @@ class RouterNetwork:
         self.world.cuts |= self._store_cuts
 
     def send_heartbeat(self, source: str, deliver: Callable[[], None]) -> None:
-        if self.is_split or self.drops_heartbeats:
+        if self.is_split or source in self.without_heartbeats:
             return
-        target, delay = peer_of(source), self.heartbeat_delay.get(source, float)()
+        target, delay = peer_of(source), self.heartbeat_delays.get(source, 0.0)
         through_router = self.is_router_up and self._passes_switch(source, target)
         for arrives in (through_router, self._passes_switch(source, target), self.has_direct_link):
             if arrives:
@@ -71,9 +71,10 @@ class RouterNetwork:
             self.world.at(self.world.now + latency + delay, deliver)
 
     def repair(self) -> None:
-        self.is_router_up, self.is_split, self.drops_heartbeats = True, False, False
+        self.is_router_up, self.is_split = True, False
         self.send_loss, self.receive_loss = dict.fromkeys(NODES, 0.0), dict.fromkeys(NODES, 0.0)
         self.router_macs = dict.fromkeys(NODES, ROUTER_MAC)
         self.without_echoes.clear()
-        self.heartbeat_delay.clear()
+        self.without_heartbeats.clear()
+        self.heartbeat_delays.clear()
         self.apply_to_stores()

@@ -43,7 +43,7 @@ def check(
             raise Violation(f"rights: {cause} extended the {right.value} of {group}, policy {policy!r}")
     for group in before.keys() - after.keys():
         rule = rules[before[group].right]
-        if group not in revoked and rule.on_expiry is not ExpiryAction.BLOCK:
+        if group not in revoked and rule.on_expiry is ExpiryAction.FENCE:
             raise Violation(f"rights: the {before[group].right.value} of {group} ended without a fence")
         if cause == PROBE and REVOKED_BY in revoked.get(group, "") and rule.on_probe is ProbeEffect.IGNORE:
             raise Violation(f"rights: a probe ended the {before[group].right.value} of {group}")
