@@ -8,6 +8,8 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.protobuf_time_conversion import requested_timing
 from hasys.api.schema.resource_claims import StateReader
+from hasys.config import GATEWAY
+from hasys.lease.gateway_wire import MAX_GROUPS
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -35,6 +37,9 @@ def check_two_node_replication(
     objects: Iterable[pb.Object], view: StateReader, policy: str, level: int = cluster_level.POSTGRESQL_OPERATIONS
 ) -> Iterator[Fault]:
     """Yield faults for replicated data in a two-node cluster, where no third voter can decide which replica counts."""
+    objects = list(objects)
+    if policy == GATEWAY:
+        yield from _check_group_count(objects, view)
     for obj in objects:
         lacks_consent = obj.HasField("replicated_directory") and not obj.replicated_directory.spec.both_may_write
         if obj.HasField("postgresql") and _has_two_voters(view):
@@ -44,6 +49,20 @@ def check_two_node_replication(
                 yield Fault(ref_of(obj), "spec.replication", _ONLY_SYNCHRONOUS)
         elif policy == _ALONE_ALLOWED and lacks_consent and _has_two_voters(view):
             yield Fault(ref_of(obj), "spec.bothMayWrite", _BOTH_MAY_WRITE_REQUIRED)
+
+
+def _check_group_count(objects: list[pb.Object], view: StateReader) -> Iterator[Fault]:
+    """Yield a fault if the groups would not fit into a heartbeat of the gateway policy. A farm has two instances."""
+    applied = [obj for obj in objects if obj.HasField("group")]
+    groups = {obj.group.metadata.name: obj.group for obj in (*view.list("Group"), *applied)} if applied else {}
+    if sum(1 + (group.spec.mode == pb.GroupSpec.Farm) for group in groups.values()) > MAX_GROUPS:
+        message = msg(
+            "validation.too_many_groups_for_gateway",
+            "policy gateway supports at most {count} groups, of which a farm counts as two; combine groups, or add a "
+            "witness",
+            count=MAX_GROUPS,
+        )
+        yield Fault(ref_of(applied[-1]), "kind", message)
 
 
 def _find_database_obstacle(policy: str, level: int) -> str:

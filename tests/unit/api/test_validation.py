@@ -570,3 +570,12 @@ def test_config_file_inside_a_replicated_directory_must_start_after_it(log: Comm
     assert faulty_fields(ordered, log.machine) == []
     log.must_put(*ordered)
     assert faulty_fields([config_file("/srv/app/settings")], log.machine) == [("file", "spec.path")]
+
+
+def test_gateway_policy_refuses_more_groups_than_a_heartbeat_holds() -> None:
+    two_nodes = CommandLog()
+    two_nodes.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), *(group(f"g{i}") for i in range(150)))
+    assert not [*check_two_node_replication([group("g0")], two_nodes.machine, "gateway")]
+    assert not [*check_two_node_replication([group("new")], two_nodes.machine, "arbiter")]
+    (fault,) = check_two_node_replication([group("new")], two_nodes.machine, "gateway")
+    assert "at most 150 groups" in str(fault)
