@@ -360,6 +360,11 @@ class Guard:
 
     def _on_gateway_step(self, effects: list[lease.Effect]) -> None:
         self.apply(effects)
+        if any(isinstance(effect, lease.Extend) for effect in effects):
+            # The pair lease, the records and quorum overrides extend their groups at different moments.
+            now, held = self.now(), self.deps.holder.held_groups()
+            if {group for group in held if held[group].until > now} >= self.persistent_state.held:
+                self.deps.watchdog.on_grant()
         if self.gateway is not None and self.gateway.rights.lease.is_peer_excluded:
             self._take_over_eligible_groups()  # The periodic check would add up to half a second to the outage.
 
