@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import os
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -21,6 +21,7 @@ from hasys.lease.gateway_lease import SILENCE_TTLS
 from hasys.lease.gateway_rights import GatewayRights
 from hasys.lease.gateway_wire import MAX_GROUPS, NO_ROUTER, Echo, GatewayCodec
 from hasys.lease.holder_actions import Effect
+from hasys.lease.sole_owner_records import RecordFile
 from hasys.lease.wire import DatagramRefused
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -33,8 +34,8 @@ PROBLEM_DELAY_TTLS = 2
 """The number of TTLs for which heartbeats or echoes must be missing before that is reported."""
 
 
-def load_records(path: Path) -> dict[str, bool]:
-    """Return whether each group with a sole-owner record continues without the peer's replica.
+def load_records(path: Path) -> RecordFile:
+    """Return the content of the file with the sole-owner records.
 
     Raise :class:`Refused` if the file is unreadable, because it is then unknown which node has the latest data.
     """
@@ -45,9 +46,13 @@ def load_records(path: Path) -> dict[str, bool]:
             os.fsync(directory)
         finally:
             os.close(directory)
-        return {str(group): bool(record["standalone"]) for group, record in json.loads(path.read_bytes()).items()}
+        entries = json.loads(path.read_bytes())
+        superseded = frozenset(group for group, entry in entries.items() if entry.get("superseded"))
+        return RecordFile(
+            {g: bool(entry["standalone"]) for g, entry in entries.items() if g not in superseded}, superseded
+        )
     except FileNotFoundError:
-        return {}
+        return RecordFile()
     except (OSError, ValueError, AttributeError, KeyError, TypeError, RecursionError) as e:
         raise Refused(
             msg(
@@ -255,5 +260,6 @@ class Gateway:
         self._finish_step(self.rights.update(now))
 
 
-def _records_to_json(records: Mapping[str, bool]) -> dict[str, Any]:
-    return {group: {"standalone": standalone} for group, standalone in records.items()}
+def _records_to_json(content: RecordFile) -> dict[str, Any]:
+    entries = {group: {"superseded": True} for group in sorted(content.superseded)}
+    return entries | {group: {"standalone": standalone} for group, standalone in content.records.items()}

@@ -45,12 +45,8 @@ class GatewayRights:
         """The groups that were just taken from the peer. Other groups start only after the isolation timeout."""
         self._undecided: set[str] = set()
         """The groups for which both nodes have a record and that neither runs."""
-        self._superseded: set[str] = set()
-        """The groups whose token is still here although the peer has continued alone with their data.
-
-        A leader that does not know this may grant such a group here. It then runs on grants alone until the agent has
-        compared the replicas, so that the loss of the peer cannot start it on stale data.
-        """
+        self._granted_since_heartbeat: set[str] = set()
+        """The groups that a leader has granted here since the peer fell silent, which outdates the peer's state."""
         self._conflicts: set[str] = set()
         self._is_disarmed = False
         """Whether the peer's last offers are void, because its store outlived its guard."""
@@ -78,7 +74,7 @@ class GatewayRights:
         """Delete the group's record. This node does not act for the group until it gets it again."""
         self.records.desired.pop(group, None)
         self._waits_since.pop(group, None)
-        for groups in (self._standalone, self._fresh_takeovers, self._undecided, self._superseded):
+        for groups in (self._standalone, self._fresh_takeovers, self._undecided, self.records.superseded):
             groups.discard(group)
 
     # ------------------------------------------------------------------ Sending
@@ -134,11 +130,12 @@ class GatewayRights:
         if not self.lease.is_new(heartbeat):
             return []
         effects = self.holder.expire(now)
-        previous, was_excluded = self.lease.peer, self.lease.is_peer_excluded
+        previous = self.lease.peer
         if self.lease.on_heartbeat(heartbeat, now):
             self._is_disarmed = False
+            self._granted_since_heartbeat.clear()
             self._is_urgent |= previous is None or previous.groups != heartbeat.groups
-            effects += self._resolve_conflicts(was_excluded=was_excluded)
+            effects += self._resolve_conflicts()
         self._is_urgent |= not heartbeat.has_lease or self.lease.until <= now
         return effects + self.update(now)
 
@@ -164,7 +161,7 @@ class GatewayRights:
         """Return whether every grant to the peer that rests on a report of this node has expired."""
         return now - self.holder.answered_at >= add_clock_drift_margin(self.holder.ttl)
 
-    def _resolve_conflicts(self, *, was_excluded: bool) -> list[Effect]:
+    def _resolve_conflicts(self) -> list[Effect]:
         """Apply rule 10 to every group that both nodes run or have a record for."""
         effects: list[Effect] = []
         self._undecided.clear()
@@ -179,18 +176,17 @@ class GatewayRights:
                 else:
                     self._undecided.add(group)
                 if GroupState.STANDALONE in peer and group not in self.records.desired:
-                    self._superseded.add(group)
+                    self.records.superseded.add(group)
                 continue
             # After a switchover, a delayed heartbeat can still show the group on the peer.
             answered = self.lease.answered
-            if not was_excluded and (answered is None or GroupState.RUNNING not in answered.state_of(group)):
+            if answered is None or GroupState.RUNNING not in answered.state_of(group) & peer:
                 continue
             loses = self._loses_conflict(group, held[group], peer)
-            if loses or GroupState.RUNNING in peer:
-                conflicts.add(group)
-                if group not in self._conflicts:
-                    loser = self.holder.node if loses else self.peer_name
-                    effects.append(SplitBrainDetected(group, held[group].epoch, loser))
+            conflicts.add(group)
+            if group not in self._conflicts:
+                loser = self.holder.node if loses else self.peer_name
+                effects.append(SplitBrainDetected(group, held[group].epoch, loser))
             if loses:
                 self.drop(group)
                 reason = msg("gateway.peer_is_owner", "{node} also claims the group, and keeps it", node=self.peer_name)
@@ -199,10 +195,9 @@ class GatewayRights:
         return effects
 
     def _loses_conflict(self, group: str, held: HeldGroup, peer: GroupState) -> bool:
-        """Return whether this node, which runs the group, must leave it to the peer."""
-        own_rank = (group in self.records.desired, True, held.override is None, self.holder.node)
-        peer_is_former_active = GroupState.TAKEN_OVER not in peer
-        return own_rank < (GroupState.RECORD in peer, GroupState.RUNNING in peer, peer_is_former_active, self.peer_name)
+        """Return whether this node, which runs the group as the peer does, must stop it."""
+        own_rank = (group in self.records.desired, held.override is None, self.holder.node)
+        return own_rank < (GroupState.RECORD in peer, GroupState.TAKEN_OVER not in peer, self.peer_name)
 
     # ------------------------------------------------------------------ Records and offers
     def update(self, now: float) -> list[Effect]:
@@ -212,6 +207,8 @@ class GatewayRights:
         self.lease.ttl = holder.granted_ttl
         if now - self._renewed_at >= self.lease.interval / 2:  # Each renewal costs a change of the kernel's filter.
             self._renewed_at = now
+        if holder.lease_status(now)[0] and holder.answered_at - self.lease.applied_at > holder.ttl:
+            self._granted_since_heartbeat |= holder.granted_groups  # For example after 'hasys fence-confirm'.
         self._update_records(now)
         self._is_urgent |= self._group_states() != self._sent_states
         extensions = {
@@ -242,10 +239,14 @@ class GatewayRights:
             if hold.permitted_version is not None:
                 self._waits_since.pop(group, None)
                 self._fresh_takeovers.discard(group)
+        self.records.superseded &= tokens.keys()
         for group in list(desired):
             desired[group] = group in self._standalone
-            if holder.lease_status(now)[0] and group not in tokens and not holder.is_group_held_or_releasing(group):
-                self.drop(group)  # A leader decides again, and it waits for as long as the record is reported.
+            is_unused = group not in tokens and not holder.is_group_held_or_releasing(group)
+            if is_unused and now - holder.answered_at < self.lease.ttl:
+                # Any answer cancels a takeover, because the leader may have renewed the lease from which the peer
+                # counts its fencing. The leader then waits for as long as the record is reported.
+                self.drop(group)
         answered_seq = self.lease.answered.seq if self.lease.answered else 0
         self._last_offer_seqs = {group: seq for group, seq in self._last_offer_seqs.items() if seq >= answered_seq}
 
@@ -259,7 +260,7 @@ class GatewayRights:
             and (group not in self.records.desired or lease.is_peer_heard(now))
             and self._peer_state(group) == GroupState.WANTED
             and group not in self._standalone
-            and group not in self._superseded
+            and group not in self.records.superseded
             and held is not None  # The programs of a sole owner whose right has expired are not fenced.
             and held.override is None
         )
@@ -278,7 +279,7 @@ class GatewayRights:
         Return True once the peer cannot take the group over. Clearing the flag always returns True.
         """
         if self.holder.lease_status(now)[0]:  # With a leader, the agent has compared the replicas before it gets here.
-            self._superseded.discard(group)
+            self.records.superseded.discard(group)
         if standalone:
             self._standalone.add(group)
         else:
@@ -325,4 +326,5 @@ class GatewayRights:
         return _NOTHING if self.lease.peer is None else self.lease.peer.state_of(group)
 
     def _may_belong_to_peer(self, group: str) -> bool:
-        return GroupState.RETAINED in self._peer_state(group) or group in self._superseded
+        is_retained = GroupState.RETAINED in self._peer_state(group) and group not in self._granted_since_heartbeat
+        return is_retained or group in self.records.superseded

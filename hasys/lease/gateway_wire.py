@@ -29,7 +29,7 @@ from hasys.lease.wire import DatagramRefused
 
 MAGIC = b"HSGW"
 MAX_GROUPS = 150
-"""The number of groups that fit into one heartbeat. The IP packet then has 1,325 bytes."""
+"""The number of groups that fit into one heartbeat. The IP packet then has 1,321 bytes."""
 MAX_TTL_SECONDS = 3_600.0
 _HEADER = struct.Struct("!4s8s8sB")
 _HEARTBEAT = struct.Struct("!QQQQQd6sBB")

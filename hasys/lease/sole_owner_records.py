@@ -7,21 +7,35 @@ once it is certainly on the disk, and it must be reported for as long as it may 
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True, slots=True)
+class RecordFile:
+    """The content of the file in which a node keeps its records."""
+
+    records: Mapping[str, bool] = field(default_factory=dict)
+    """Whether each group with a record continues without the peer's replica (``standalone``)."""
+    superseded: frozenset[str] = frozenset()
+    """See :attr:`SoleOwnerRecords.superseded`."""
 
 
 class SoleOwnerRecords:
-    """The records of one node. Each maps a group to whether it continues without the peer's replica (``standalone``).
+    """The records of one node. ``stored`` is the durable content of the file."""
 
-    ``stored`` is the durable content of the file.
-    """
-
-    def __init__(self, stored: Mapping[str, bool]) -> None:
-        self.desired = dict(stored)
+    def __init__(self, stored: RecordFile) -> None:
+        self.desired = dict(stored.records)
         """The records that should be on the disk."""
-        self._certain, self._possible = dict(stored), set(stored)
-        self._written: dict[str, bool] | None = dict(stored)
+        self.superseded = set(stored.superseded)
+        """The groups whose token is still here although the peer has continued alone with their data.
+
+        A leader that does not know this may grant such a group here. It then runs on grants alone until the agent has
+        compared the replicas, so that the loss of the peer cannot start it on stale data.
+        """
+        self._certain, self._possible = dict(stored.records), set(stored.records)
+        self._written: RecordFile | None = stored
         """The content of the file, or None while a write is in progress or after one has failed."""
-        self._writing: dict[str, bool] | None = None
+        self._writing: RecordFile | None = None
 
     @property
     def reported(self) -> Set[str]:
@@ -32,14 +46,15 @@ class SoleOwnerRecords:
         """Return whether the group's record is desired and survives a power failure, if required with the flag."""
         return all(group in records and records[group] >= standalone for records in (self.desired, self._certain))
 
-    def next_write(self) -> Mapping[str, bool] | None:
+    def next_write(self) -> RecordFile | None:
         """Return the content to write, or None if there is no change or a write is in progress.
 
         Call :meth:`on_written` when the write has ended.
         """
-        if self._writing is not None or self.desired == self._written:
+        content = RecordFile(dict(self.desired), frozenset(self.superseded))
+        if self._writing is not None or content == self._written:
             return None
-        self._writing, self._written = dict(self.desired), None
+        self._writing, self._written = content, None
         self._certain = {g: flag and self.desired[g] for g, flag in self._certain.items() if g in self.desired}
         self._possible |= self.desired.keys()
         return self._writing
@@ -48,4 +63,4 @@ class SoleOwnerRecords:
         """Record the end of a write. After a failure, the file may have its old or its new content."""
         content, self._writing = self._writing, None
         if succeeded and content is not None:
-            self._written, self._certain, self._possible = content, dict(content), set(content)
+            self._written, self._certain, self._possible = content, dict(content.records), set(content.records)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import pytest
 
+from hasys.lease.sole_owner_records import RecordFile
 from tests.sim.grants.gateway import GATEWAY_PROFILES, GatewaySimulation
 from tests.sim.grants.gateway_network import peer_of
 from tests.sim.grants.gateway_scenario import GatewayScenario
@@ -252,7 +253,7 @@ def restored_snapshot(pair):
     """Boot n1, after a takeover, from a disk image in which it is the sole owner."""
     pair.set_cable("n1")
     pair.wait_until_active("n2")
-    pair.record_files["n1"] = {"web": False}
+    pair.record_files["n1"] = RecordFile({"web": False})
     pair.power_cycle("n1")
     pair.wait_until(lambda: len(pair.active_nodes()) == 2)
     return "n2"
@@ -304,5 +305,45 @@ def test_forced_group_stays_when_the_former_sole_owner_returns(pair):
     pair.separate_stores()
     pair.set_power("n1", on=True)
     pair.assert_stays_active("n2", 4.0)
-    assert pair.record_files["n1"] == {}
+    assert pair.record_files["n1"].records == {}
+    assert_recovers(pair)
+
+
+def test_new_active_continues_after_a_fence_confirmation(pair):
+    """The last heartbeat of the fenced node still shows the group, and its guard returns with an old record."""
+    pair.network.is_router_up = False
+    pair.wait_until_sole_owner("n1")
+    pair.run_for(0.5)
+    pair.kill_guard("n1")
+    pair.run_for(2.0)
+    pair.confirm_fenced("n1")
+    pair.wait_until_active("n2")
+    pair.run_for(1.5)
+    pair.stores["n1"].stop()
+    pair.assert_stays_active("n2", 4.0)
+    pair.set_power("n1", on=True)
+    pair.assert_stays_active("n2", 4.0)
+    assert not pair.split_brains
+
+
+def test_delayed_heartbeat_after_a_switchover_is_no_split_brain(pair):
+    pair.network.heartbeat_delays["n1"] = 0.6
+    pair.run_for(1.0)
+    pair.move("n1")
+    pair.wait_until_active("n2")
+    pair.assert_stays_active("n2", 3.0)
+    assert not pair.split_brains
+
+
+def test_leader_that_answers_briefly_cancels_a_pending_takeover(pair):
+    """The leader may have renewed the former Active's node lease, from which that node counts its emergency reset."""
+    pair.fencing_wait = 6.0
+    pair.set_power("n1", on=False)
+    pair.wait_until_sole_owner("n2")
+    pair.run_for(3.0)
+    pair.start_store("n1")
+    answered_at = pair.processes["n2"].holder.answered_at
+    pair.wait_until(lambda: pair.processes["n2"].holder.answered_at > answered_at)
+    pair.stores["n1"].stop()
+    pair.assert_stays_active(None, pair.fencing_wait + 3.0)
     assert_recovers(pair)

@@ -214,6 +214,9 @@ def leader_returns_the_group_to_a_stale_node(pair):
     pair.set_power("n1", on=True)
     pair.wait_until_active("n1")
     pair.run_for(1.0)
+    pair.power_cycle("n1")
+    pair.wait_until_active("n1")
+    pair.run_for(1.0)
     pair.set_power("n2", on=False)
     pair.run_for(8.0)
 
@@ -255,7 +258,8 @@ MUTATIONS = {
         new_owner_loses_power_before_its_writes_end, LOST_WRITE,
     ),
     "5-forgets-that-the-peer-is-ahead": (
-        GatewayRights, "self._superseded.add(group)", "pass", leader_returns_the_group_to_a_stale_node, LOST_WRITE,
+        GatewayRights, "self.records.superseded.add(group)", "pass",
+        leader_returns_the_group_to_a_stale_node, LOST_WRITE,
     ),
     "6-offers-before-the-deletion": (
         GatewayRights, "if group not in self.records.reported:", "if True:",

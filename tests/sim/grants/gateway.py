@@ -18,7 +18,7 @@ from hasys.lease.gateway_rights import GatewayRights
 from hasys.lease.gateway_wire import Echo, GatewayCodec, Heartbeat
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect, SplitBrainDetected
-from hasys.lease.sole_owner_records import SoleOwnerRecords
+from hasys.lease.sole_owner_records import RecordFile, SoleOwnerRecords
 from hasys.model.errors import Refused
 from tests.sim.grants import rights
 from tests.sim.grants.arbiter import ArbiterSimulation
@@ -125,7 +125,7 @@ class GatewayProcess:
         yield from self.guard.apply_effects(effects)
         yield from self.take_over_won_groups()
         if (content := self.rights.records.next_write()) is not None:
-            self.write_records(dict(content))
+            self.write_records(content)
         send_at = self.rights.next_send_at
         if self.send_at is None or send_at < self.send_at:
             self.send_at = send_at
@@ -150,7 +150,7 @@ class GatewayProcess:
             self.simulation.takeover_count += 1
             yield from self.guard.register_plan(group, override.epoch, 1)
 
-    def write_records(self, content: dict[str, bool]) -> None:
+    def write_records(self, content: RecordFile) -> None:
         """Replace the file at a random instant during the write, which may fail before or after that."""
         simulation, rng = self.simulation, self.world.rng
         seconds = simulation.record_write_seconds(self.node)
@@ -183,7 +183,7 @@ class GatewaySimulation(ArbiterSimulation):
     ) -> None:
         self.gateway_components = components or GatewayComponents()
         self.processes: dict[str, GatewayProcess] = {}
-        self.record_files: dict[str, dict[str, bool]] = {node: {} for node in NODES}
+        self.record_files = dict.fromkeys(NODES, RecordFile())
         self.split_brains: list[SplitBrainDetected] = []
         self.counters: dict[str, ReplicatedCounter] = {}
         self.token_groups: dict[str, set[str]] = {node: set() for node in NODES}

@@ -10,7 +10,7 @@ from typing import Any
 from hasys.lease.wire import Grant
 from tests.sim.grants.gateway import GatewayComponents, GatewaySimulation
 from tests.sim.grants.gateway_network import peer_of
-from tests.sim.grants.state import Assign, Command
+from tests.sim.grants.state import Assign, Command, ConfirmFenced
 from tests.sim.grants.tokens import LINK
 from tests.sim.grants.two_node_scenarios import TwoNodeScenario
 from tests.sim.grants.world import Violation
@@ -117,6 +117,14 @@ class GatewayScenario(TwoNodeScenario, GatewaySimulation):
         """Start an operator's quorum override of ``web``."""
         guard = self.processes[node].guard
         guard.execute(partial(guard.start_override, "web", self.final.groups["web"].epoch + 1))
+
+    def confirm_fenced(self, node: str) -> None:
+        """Confirm that the node is off, and assign ``web`` to its peer."""
+        fence = ConfirmFenced(node, self.processes[node].holder.boot)
+        for command in (fence, Assign("web", self.final.groups["web"].epoch, peer_of(node), True)):
+            for store in self.leaders():
+                store.execute(partial(store.propose, command))
+            self.run_for(0.2)
 
     def pass_some_echoes(self, node: str, *, passing: int, of: int) -> None:
         """From now on, let only ``passing`` in every ``of`` echoes of the node return."""

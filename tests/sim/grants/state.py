@@ -55,7 +55,15 @@ class SetShares:
     shares: tuple[tuple[str, int], ...]
 
 
-Command = Assign | RevokePrevious | SetTiming | LowerTtlMax | SetShares
+@dataclass(frozen=True, slots=True)
+class ConfirmFenced:
+    """Record an operator's confirmation that this boot of the node's guard has ended."""
+
+    node: str
+    boot: str
+
+
+Command = Assign | RevokePrevious | SetTiming | LowerTtlMax | SetShares | ConfirmFenced
 
 
 @dataclass(frozen=True)
@@ -65,9 +73,10 @@ class ClusterState:
     groups: Mapping[str, GroupAssignment] = field(default_factory=dict)
     timing: Timing | None = None
     ttl_max: float = 0.0
+    fenced: Mapping[str, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "assignments", Assignments(self.groups))
+        object.__setattr__(self, "assignments", Assignments(self.groups, fenced=self.fenced))
 
     assignments: Assignments = field(init=False, compare=False)
 
@@ -100,6 +109,8 @@ class ClusterState:
                 return replace(
                     self, groups={g: replace(a, share=instance_shares.get(g, a.share)) for g, a in self.groups.items()}
                 )
+            case ConfirmFenced(node, boot):
+                return replace(self, fenced={**self.fenced, node: boot})
             case SetTiming(timing):
                 old_ttl = self.timing.ttl if self.timing else 0.0
                 return replace(self, timing=timing, ttl_max=max(timing.ttl, old_ttl, self.ttl_max))

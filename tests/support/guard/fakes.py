@@ -20,12 +20,13 @@ from hasys.guard.core import Guard
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import ReleaseProgress
 from hasys.guard.fence_plan_entries import MountEntry, SharedAddressEntry
+from hasys.guard.gateway import GatewayDependencies
 from hasys.guard.injected_dependencies import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
 from hasys.guard.protocol import StoreEndpoint
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.guard.undelivered_reports import Report
 from hasys.guard.watchdog import WatchdogManager
-from hasys.lease import connectivity_probe
+from hasys.lease import connectivity_probe, gateway_wire
 from hasys.lease.connectivity_probe import ProbeRequest
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_state import HolderState, PlannedGroup
@@ -271,6 +272,8 @@ class FakeLeaseSockets:
         return 1472
 
     def send(self, stores: Iterable[str], datagram: bytes, now: float, *, all_networks: bool = True) -> None:
+        if datagram.startswith(gateway_wire.MAGIC):
+            return
         message = decode(datagram, "demo", lambda _: KEY)
         assert isinstance(message, KeepAlive)
         self.sent.append(message)
@@ -387,6 +390,7 @@ class GuardHarness:
         policy: str = "safe",
         arbiter: ArbiterWorker | None = None,
         farm_filter: FakeFarmFilter | None = None,
+        make_gateway: Callable[[LeaseHolder], GatewayDependencies] | None = None,
     ) -> None:
         state = state or PersistentState()
         self.loop, self.address_filter, self.machine = VirtualLoop(), FakeAddressFilter(), FakeMachine()
@@ -431,6 +435,7 @@ class GuardHarness:
             push=self.pushed.append,
             token_writer=disk,
             arbiter=arbiter,
+            gateway=make_gateway(self.holder) if make_gateway else None,
             crash_log_file=crash_log_file,
             farm_filter=farm_filter,
         )

@@ -1,0 +1,176 @@
+"""Test the guard under the ``gateway`` policy, with a scripted peer and router."""
+
+from __future__ import annotations
+
+import errno
+import itertools
+
+import pytest
+
+from hasys.guard.fence_plan_entries import AddressEntry
+from hasys.guard.gateway import GatewayDependencies, load_records
+from hasys.guard.protocol import Plan
+from hasys.guard.state_file import AgentProcess, PersistentState
+from hasys.lease.gateway_lease import SILENCE_TTLS, PairLease
+from hasys.lease.gateway_rights import GatewayRights
+from hasys.lease.gateway_wire import MAX_GROUPS, Echo, GatewayCodec, GroupState, Heartbeat, group_key
+from hasys.lease.sole_owner_records import RecordFile, SoleOwnerRecords
+from hasys.lease.wire import DatagramRefused
+from hasys.model.errors import Refused
+from tests.support.guard.fakes import KEY, TIMING, FakeFileWriter, GuardHarness
+
+ROUTER = bytes.fromhex("020000000001")
+
+
+class Pair(GuardHarness):
+    """The guard of n1, which runs ``web`` and ``db``. The peer answers every heartbeat and wants only ``web``."""
+
+    router_mac, problem = ROUTER, ""
+
+    def __init__(self):
+        self.records_file = FakeFileWriter()
+        self.peer_groups = {"web": GroupState.WANTED}
+        self.peer_codec, self.is_peer_up, self.can_send, self.echoes = (
+            GatewayCodec("demo", "n2", "n1", KEY),
+            True,
+            True,
+            0,
+        )
+        self._peer_seqs, nonces = itertools.count(1), itertools.count(1)
+        super().__init__(
+            PersistentState(agent=AgentProcess(7, 99, "/cg/agent")),
+            disk=FakeFileWriter(),
+            policy="gateway",
+            mode="required",
+            make_gateway=lambda holder: GatewayDependencies(
+                GatewayRights(holder, "n2", PairLease(TIMING.ttl, nonces.__next__), SoleOwnerRecords(RecordFile()), 0),
+                GatewayCodec("demo", "n1", "n2", KEY),
+                self,
+                "192.0.2.1",
+                self.records_file,
+            ),
+        )
+        self.guard.start()
+        self.guard.agent_connected = True
+        for index, group in enumerate(("web", "db")):
+            self.guard.plan(Plan(group, 1, 1, (AddressEntry("eth0", f"192.0.2.10{index}", f"{group}-ip"),)))
+        self.advance(2 * TIMING.ttl, web=(1, 1), db=(1, 1))
+        self.gateway = self.guard.gateway
+
+    def open(self, on_datagram):
+        self.deliver = lambda delay, data: self.loop.call_at(self.loop.time + delay, lambda: on_datagram(data))
+
+    def maintain(self, now, *, may_change_router):
+        pass
+
+    def send_to_peer(self, payload):
+        if self.is_peer_up:
+            nonce, seq = GatewayCodec("demo", "n2", "n1", KEY).decode(payload).nonce, next(self._peer_seqs)
+            groups = {group_key(group): state for group, state in self.peer_groups.items()}
+            answer = Heartbeat(1, seq, seq, nonce, nonce, TIMING.ttl, ROUTER, True, True, groups)
+            self.deliver(0.002, self.peer_codec.encode_heartbeat(answer))
+        return self.can_send
+
+    def send_to_self(self, payload):
+        self.echoes += 1
+        self.deliver(0.001, payload)
+
+    def advance_without_leader(self, seconds):
+        for _ in range(round(seconds / 0.02)):
+            self.guard.agent_seen_at = self.loop.time
+            self.loop.advance(0.02)
+
+
+@pytest.fixture
+def pair():
+    return Pair()
+
+
+def test_wanted_group_is_offered_and_the_other_gets_a_record(pair):
+    status = pair.gateway.to_json()
+    assert (status["offered"], status["sole_owner"], status["problem"]) == (["web"], ["db"], "")
+    assert pair.records_file.content == {"db": {"standalone": False}}
+
+
+def test_watchdog_is_petted_while_the_groups_are_extended_by_different_rights(pair):
+    pair.advance_without_leader(15.0)
+    assert pair.holder.held_groups().keys() == {"web", "db"}
+    assert pair.loop.time - pair.watchdog_device.pets[-1] < TIMING.ttl
+
+
+def test_writing_alone_waits_for_the_exclusion_of_a_silent_peer(pair):
+    pair.is_peer_up = False
+    pair.advance_without_leader((SILENCE_TTLS - 0.5) * TIMING.ttl)
+    assert not pair.gateway.set_standalone("web", True)
+    assert "no heartbeats are exchanged with n2" in pair.guard.health().message
+    pair.advance_without_leader(TIMING.ttl)
+    assert pair.gateway.set_standalone("web", True)
+    assert pair.records_file.content["web"] == {"standalone": True}
+
+
+def test_full_disk_is_reported_and_leaves_the_decision_to_the_store(pair):
+    pair.records_file.error = OSError(errno.ENOSPC, "No space left on device")
+    assert not pair.gateway.set_standalone("web", True)
+    pair.advance(0.3, web=(1, 1), db=(1, 1))
+    with pytest.raises(Refused, match="No space left on device"):
+        pair.gateway.set_standalone("web", True)
+    pair.records_file.error = None
+    pair.advance(1.2, web=(1, 1), db=(1, 1))
+    assert pair.gateway.set_standalone("web", True)
+    assert not pair.guard.health().message
+
+
+def test_no_echo_follows_a_heartbeat_that_could_not_be_sent(pair):
+    pair.can_send, echoes = False, pair.echoes
+    pair.advance_without_leader(4 * TIMING.ttl)
+    assert pair.echoes == echoes
+    assert "router 192.0.2.1 does not return this node's echoes" in pair.guard.health().message
+
+
+def test_peer_with_another_key_is_reported_and_never_excluded(pair):
+    pair.peer_codec = GatewayCodec("demo", "n2", "n1", b"x" * 32)
+    pair.advance_without_leader(2 * SILENCE_TTLS * TIMING.ttl)
+    assert "n2 has another lease secret" in pair.guard.health().message
+    assert pair.gateway.to_json()["sole_owner"] == ["db"]
+
+
+def test_forced_failover_is_refused_while_the_peer_runs_the_group(pair):
+    pair.peer_groups["mail"] = GroupState.RETAINED | GroupState.RUNNING
+    pair.advance_without_leader(2 * TIMING.ttl)
+    with pytest.raises(Refused, match="mail is running on n2"):
+        pair.guard.start_override("mail", 5, "by root")
+
+
+def test_records_survive_a_reboot(tmp_path):
+    path = tmp_path / "gateway"
+    assert load_records(path) == RecordFile()
+    path.write_text('{"web": {"standalone": true}, "db": {"standalone": false}, "mail": {"superseded": true}}')
+    assert load_records(path) == RecordFile({"web": True, "db": False}, frozenset({"mail"}))
+
+
+@pytest.mark.parametrize("content", ["", "[]", '{"web": 1}', '{"web": {}}', "\0\0\0"])
+def test_damaged_records_are_refused_with_advice(tmp_path, content):
+    (tmp_path / "gateway").write_text(content)
+    with pytest.raises(Refused, match="remove the file while the peer is running"):
+        load_records(tmp_path / "gateway")
+
+
+def test_full_heartbeat_fits_into_one_packet_and_its_echo_has_the_same_size():
+    own, peer = GatewayCodec("demo", "n1", "n2", KEY), GatewayCodec("demo", "n2", "n1", KEY)
+    groups = {group_key(f"group-{index}"): GroupState.RETAINED for index in range(MAX_GROUPS)}
+    heartbeat = Heartbeat(1, 2, 3, 4, 5, 1.1, ROUTER, True, False, groups)
+    datagram = own.encode_heartbeat(heartbeat)
+    assert peer.decode(datagram) == heartbeat
+    assert len(datagram) + 28 == 1_321
+    echo = own.encode_echo(Echo(7), len(datagram))
+    assert (len(echo), own.decode(echo)) == (len(datagram), Echo(7))
+
+
+def test_damaged_or_reflected_datagram_is_refused():
+    own, peer = GatewayCodec("demo", "n1", "n2", KEY), GatewayCodec("demo", "n2", "n1", KEY)
+    datagram = own.encode_heartbeat(Heartbeat(1, 2, 3, 4, 5, 1.1, ROUTER, True, False))
+    flipped = [datagram[:i] + bytes([datagram[i] ^ 1]) + datagram[i + 1 :] for i in range(len(datagram))]
+    truncated = [datagram[:i] for i in range(len(datagram))]
+    for codec, data in [*((peer, data) for data in flipped + truncated), (own, datagram)]:
+        with pytest.raises(DatagramRefused):
+            codec.decode(data)
