@@ -270,6 +270,11 @@ class NodeConfig:
         return self.data_dir / "tokens"
 
     @property
+    def replaced_marker(self) -> Path:
+        """The file that exists once this node has learned that its peer replaced it with another machine."""
+        return self.data_dir / "replaced"
+
+    @property
     def object_cache_file(self) -> Path:
         """The agent's copy of the stored objects (:mod:`hasys.reconciler.persistent_object_cache`)."""
         return self.data_dir / "last-known"

@@ -161,17 +161,25 @@ def wipe_instructions(path: Path) -> str:
 
 def block_to_json(block: ClaimBlock) -> list[Any]:
     claims = {g: [c.ballot, c.owned, *([True] if c.standalone else [])] for g, c in block.claims.items()}
-    return [block.node, block.seq, block.max_ballot, block.lifetime, claims]
+    optional = [block.key_generation] if block.key_generation else []
+    return [block.node, block.seq, block.max_ballot, block.lifetime, claims, *optional]
 
 
 def block_from_json(fields: Sequence[Any]) -> ClaimBlock:
     """Reverse :func:`block_to_json`. Malformed fields raise one of the errors that :func:`decode_area` catches."""
-    node, seq, max_ballot, lifetime, claims = fields
+    node, seq, max_ballot, lifetime, claims, *optional = fields
     parsed = {
         str(g): LockClaim(_parse_counter(b), bool(owned), bool(standalone))
         for g, (b, owned, *standalone) in claims.items()
     }
-    block = ClaimBlock(str(node), _parse_counter(seq), _parse_counter(max_ballot), float(lifetime), parsed)
+    block = ClaimBlock(
+        str(node),
+        _parse_counter(seq),
+        _parse_counter(max_ballot),
+        float(lifetime),
+        parsed,
+        *map(_parse_counter, optional),
+    )
     if not 0 <= block.lifetime < math.inf or not all(text.isprintable() for text in (block.node, *parsed)):
         raise ValueError(msg("arbiter_disk.invalid_block_field", "invalid lifetime or name"))
     return block

@@ -38,6 +38,7 @@ from hasys.guard.farm.network_interface_setup import FarmInterfaces
 from hasys.guard.farm.nftables_filter import NftFarmFilter
 from hasys.guard.fence import LinuxMachine
 from hasys.guard.injected_dependencies import CrashLogFile, GuardDependencies
+from hasys.guard.key_generation_watcher import KeyGenerationWatcher
 from hasys.guard.lease_sockets import LeaseSockets
 from hasys.guard.netlink_events import NftEvents, RouteEvents
 from hasys.guard.nft import Nft, NftError, NftUnavailable
@@ -232,6 +233,7 @@ class GuardProcess:
             hardening_failures,
             str(self.config.path),
         )
+        KeyGenerationWatcher(self.config, self.guard, self.node_cgroup).start()
         self.guard.start()
         server = SocketServer(self.config.guard_socket, self.loop, handler.on_request, handler.on_closed)
         self._collect_garbage()

@@ -232,6 +232,9 @@ class RequestHandler:
             ],
             "fences": list(guard.fences.recent),
             "config": self._config_path,
+            "key_generation": parts.key_generation,
+            "peer_active": parts.holder.claim_table.is_peer_active(now)
+            or (guard.gateway is not None and guard.gateway.rights.lease.is_peer_heard(now)),
             **self._overrides_and_reports(),
             "counts": dict(guard.counts),
         }

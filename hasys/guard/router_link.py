@@ -67,6 +67,9 @@ class RouterLink(Protocol):
     def send_to_self(self, payload: bytes) -> None:
         """Send a datagram to this node through the router."""
 
+    def set_peer(self, peer: Member) -> None:
+        """Send to these addresses of the peer from now on."""
+
     def close(self) -> None: ...
 
 
@@ -216,6 +219,12 @@ class PacketRouterLink:
         self._unanswered_echoes += 1
         if self._network is not None and self._send_udp(self._network.address, self._me, payload):
             self._pending_echoes.append(payload)
+
+    def set_peer(self, peer: Member) -> None:
+        if peer != self._peer:
+            self._peer = peer
+            if self.is_open:
+                self._attach()
 
     def close(self) -> None:
         if self._socket is not None:

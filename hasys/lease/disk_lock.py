@@ -55,6 +55,8 @@ class ClaimBlock:
     lifetime: float
     """The seconds for which the node acts on what it has read."""
     claims: Mapping[str, LockClaim] = field(default_factory=dict)
+    key_generation: int = 0
+    """The key generation of the machine that wrote the block. See :mod:`hasys.model.key_generation`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +81,7 @@ class ClaimTable:
         self.peer: ClaimBlock | None = None
         self.peer_changed_at = _DISTANT_PAST
         """The time on the local clock at which a change in the peer's block was last observed."""
+        self.key_generation = self._newest_key_generation = 0
         self._seq = self._max_ballot = 0
         self._claims: dict[str, LockClaim] = {}
         self._standalone: set[str] = set()
@@ -92,6 +95,15 @@ class ClaimTable:
     def claims(self) -> Mapping[str, LockClaim]:
         """The current claims of this node, including those that have yet to be written."""
         return self._claims
+
+    @property
+    def is_superseded(self) -> bool:
+        """Whether the disk shows that another machine has replaced this one, which must then never write to it."""
+        return self._newest_key_generation > self.key_generation
+
+    def is_peer_active(self, now: float) -> bool:
+        """Return whether the peer's block has changed within the lifetime of a lock."""
+        return now - self.peer_changed_at < self.lifetime
 
     def valid_until(self, group: str) -> float:
         """Return the time on the local clock until which the group's lock lets this node act."""
@@ -153,10 +165,16 @@ class ClaimTable:
             return None
         self._seq += 1
         claims = {g: replace(claim, standalone=g in self._standalone) for g, claim in self._claims.items()}
-        return ClaimBlock(self.node, self._seq, self._max_ballot, self.lifetime, claims)
+        return ClaimBlock(self.node, self._seq, self._max_ballot, self.lifetime, claims, self.key_generation)
 
     def on_round(self, disk_round: DiskRound, now: float) -> list[str]:
         """Process the result of one write and read of the arbiter disk, and return the groups whose lock was lost."""
+        self._newest_key_generation = max((b.key_generation for b in (disk_round.own, disk_round.peer) if b), default=0)
+        if self.is_superseded:
+            self.loaded, lost = False, list(self._claims)
+            for group in lost:
+                self.drop(group)
+            return lost
         if disk_round.peer is not None and (self.peer is None or disk_round.peer.seq != self.peer.seq):
             self.peer, self.peer_changed_at = disk_round.peer, now
         self._max_ballot = max(

@@ -26,6 +26,7 @@ from enum import IntFlag
 from functools import lru_cache
 
 from hasys.lease.wire import DatagramRefused
+from hasys.model import key_generation
 
 MAGIC = b"HSGW"
 MAX_GROUPS = 150
@@ -117,6 +118,13 @@ class GatewayCodec:
     def __init__(self, cluster: str, node: str, peer: str, secret: bytes) -> None:
         self._cluster, self._node, self._peer = _name_hash(cluster), _name_hash(node), _name_hash(peer)
         self._key = hmac.digest(secret, b"hasys gateway heartbeats", "sha256")
+        self._first_generation = cluster, self._key
+
+    def set_key_generation(self, generation: int) -> None:
+        """Use this key generation. Heartbeats of any other one belong to another cluster, and are no sign of life."""
+        cluster, key = self._first_generation
+        self._cluster = _name_hash(f"{cluster}/{generation}" if generation else cluster)
+        self._key = key_generation.bind_key(key, generation)
 
     def encode_heartbeat(self, heartbeat: Heartbeat) -> bytes:
         flags = (

@@ -383,6 +383,10 @@ _REASONS = (
         "MembersChanged", N, "{node}: addresses or role changed",
         meaning="The leader's node.yaml differs from the stored members.",
     ),
+    EventReason(
+        "PeerReplaced", N, "{node} is replaced by a new machine at {address}; its previous keys are revoked",
+        meaning="An operator ran `hasys member replace` on the surviving node of a two-node cluster.",
+    ),
     # Configuration changes, recorded with each apply and delete.
     EventReason(
         "ObjectCreated", N, "{actor} created {object}",

@@ -25,6 +25,7 @@ from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.init_validation import api_endpoints
 from hasys.node.member_machine_verification import filter_local_addresses, load_local_members
 from hasys.node.pki import CertificateAuthority
+from hasys.util.certificate_validity import read_key_generation
 from hasys.util.files import lock_directory
 
 
@@ -105,7 +106,7 @@ def _prepare_member_dir(cluster_dir: Path, name: str, ca_dir: Path) -> None:
         return
     staging_dir = cluster_dir / name / ".client"
     shutil.rmtree(staging_dir, ignore_errors=True)
-    authority = CertificateAuthority.load(ca_dir)
+    authority = CertificateAuthority.load(ca_dir).for_generation(read_key_generation(config.certificate))
     admin = authority.issue_admin_certificate(server_admin_name(name))
     write_client_dir(staging_dir, authority, admin, config.cluster, api_endpoints(config.members))
     staging_dir.rename(client_dir)

@@ -20,6 +20,7 @@ from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
 from hasys.node.init_validation import ClusterPlan
 from hasys.node.member_machine_verification import load_local_members
 from hasys.node.pki import CertificateAuthority
+from hasys.util.certificate_validity import read_key_generation
 from hasys.v1 import api_pb2 as api
 
 
@@ -84,6 +85,8 @@ def create_member_dir(
             arbiter_files=read_arbiter_files(local_config),
         )
         plan = dataclasses.replace(plan, timing=local_config.initial_cluster_timing())
+    local_generation = read_key_generation(local_config.certificate) if local_config is not None else 0
+    authority = authority.for_generation(max(membership.key_generation, local_generation))
     etcd = next((config.etcd for config in map(load, config_files) if config.etcd is not None), None)
     if etcd is not None:
         plan = dataclasses.replace(plan, profile=ETCD_PROFILE, etcd=access_from_config(etcd))

@@ -56,8 +56,12 @@ class IssuedCertificate:
 class CertificateAuthority:
     """Issues the certificates of one cluster."""
 
-    def __init__(self, issued: IssuedCertificate) -> None:
-        self.issued = issued
+    def __init__(self, issued: IssuedCertificate, generation: int = 0) -> None:
+        self.issued, self.generation = issued, generation
+
+    def for_generation(self, generation: int) -> CertificateAuthority:
+        """Return this CA as the issuer of certificates of a key generation (:mod:`hasys.model.key_generation`)."""
+        return CertificateAuthority(self.issued, generation)
 
     @property
     def organization(self) -> str:
@@ -107,11 +111,13 @@ class CertificateAuthority:
             )
         return cls(IssuedCertificate(certificate, key))
 
-    def issue_node_certificate(self, name: str, addresses: Sequence[str]) -> IssuedCertificate:
-        """Issue a member's certificate, which is valid for both server and client authentication."""
+    def issue_node_certificate(
+        self, name: str, addresses: Sequence[str], key: ec.EllipticCurvePrivateKey | None = None
+    ) -> IssuedCertificate:
+        """Issue a member's certificate, for both server and client authentication, with ``key`` or a new key."""
         alt_names: list[x509.GeneralName] = [x509.DNSName(name)]
         alt_names += [x509.IPAddress(ipaddress.ip_address(a)) for a in addresses]
-        return self._issue_certificate("node", name, alt_names)
+        return self._issue_certificate("node", name, alt_names, key=key)
 
     def issue_admin_certificate(self, name: str) -> IssuedCertificate:
         """Issue a client certificate with all permissions."""
@@ -130,10 +136,17 @@ class CertificateAuthority:
         return self._issue_certificate("manager", name, [], max(ca_remaining, LEAF_LIFETIME))
 
     def _issue_certificate(
-        self, unit: str, name: str, alt_names: list[x509.GeneralName], lifetime: datetime.timedelta | None = None
+        self,
+        unit: str,
+        name: str,
+        alt_names: list[x509.GeneralName],
+        lifetime: datetime.timedelta | None = None,
+        key: ec.EllipticCurvePrivateKey | None = None,
     ) -> IssuedCertificate:
-        key = ec.generate_private_key(ec.SECP256R1())
+        key = key or ec.generate_private_key(ec.SECP256R1())
         subject = _make_subject(self.organization, unit, name)
+        if self.generation:
+            subject = x509.Name([*subject, x509.NameAttribute(NameOID.SERIAL_NUMBER, str(self.generation))])
         not_before = self.issued.certificate.not_valid_before_utc  # A lagging clock must accept a renewed one.
         builder = _make_certificate_builder(
             subject, self.issued.certificate.subject, key.public_key(), lifetime or LEAF_LIFETIME, not_before

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.model.errors import HasysError
+from hasys.model import key_generation
+from hasys.model.errors import ConfigRefused, HasysError
 from hasys.util.role_lock import RoleLock
 
 _ROLES_NEEDING_ADDRESS = ("store", "agent")
@@ -31,6 +32,8 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
     """
     RoleLock(config.run_dir, role).acquire()
     if role in _ROLES_NEEDING_ADDRESS:
+        if config.replaced_marker.exists():
+            raise ConfigRefused(key_generation.describe_replaced(config.name))
         from hasys.node.member_machine_verification import wait_for_own_address
 
         wait_for_own_address(config)

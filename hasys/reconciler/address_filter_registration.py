@@ -13,6 +13,7 @@ import anyio
 
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.config import NodeConfig
+from hasys.config.replacement_request import Replacement
 from hasys.guard.fence_plan_entries import Address, AnyAddress
 from hasys.model.coded_messages import msg
 from hasys.monitors.network_monitor import MonitoredNetworks, NetworkMonitor
@@ -109,7 +110,8 @@ class NetworkWatcher:
         addresses: AddressTable,
         guard: GuardConnection,
     ) -> None:
-        self._name = config.name
+        self._name, self._config = config.name, config
+        self._replacement: Replacement | None = None
         self._cache = cache
         self._registrar = registrar
         self._spec_version: int | None = None
@@ -128,10 +130,13 @@ class NetworkWatcher:
         """
         if not self._cache.synced:
             return None
-        if self._spec_version != self._cache.spec_version:
-            self._spec_version = self._cache.spec_version
+        replacement = Replacement.read(self._config) if self._config.policy else None
+        if (self._spec_version, self._replacement) != (self._cache.spec_version, replacement):
+            self._spec_version, self._replacement = self._cache.spec_version, replacement
             filtered = self._registrar.candidate_group_addresses()
             peers = {name: tuple(node.spec.addresses) for name, node in self._cache.nodes.items() if name != self._name}
+            if replacement is not None:  # Probes of the lost machine would make the groups move to the new one.
+                peers[replacement.peer.name] = replacement.peer.addresses
             self._targets = MonitoredNetworks(
                 frozenset(address.interface for address in filtered),
                 frozenset(address.address for address in filtered),

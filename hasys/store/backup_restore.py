@@ -244,7 +244,7 @@ def _forget_database_replicas(state: store_pb2.Snapshot) -> None:
 
 def check_all_stopped(members: Iterable[Member], config: NodeConfig) -> None:
     """Raise ``Refused`` while the store of another member is running."""
-    running = _find_running_member(members, config.name)
+    running = find_running_member(members, config.name)
     if running:
         raise Refused(
             msg(
@@ -262,7 +262,7 @@ def check_all_stopped(members: Iterable[Member], config: NodeConfig) -> None:
         )
 
 
-def _find_running_member(members: Iterable[Member], local: str) -> str:
+def find_running_member(members: Iterable[Member], local: str) -> str:
     """Return the name of another member whose store accepts connections, or "" if there is none."""
     for member in members:
         for address in member.addresses if member.name != local else ():

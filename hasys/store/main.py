@@ -14,6 +14,7 @@ import os
 import resource
 import signal
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 
 from hasys.api.client.context import targets_of
@@ -31,7 +32,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.model.log_format import log_to_stderr
 from hasys.model.timing import Timing, format_seconds
-from hasys.store import cluster_and_node_object_updates
+from hasys.store import cluster_and_node_object_updates, peer_replacement
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.etcd.engine import EtcdEngine
 from hasys.store.interfaces import EngineCallbacks
@@ -42,7 +43,7 @@ from hasys.store.leader.guard_reachability import ReachabilityMonitor
 from hasys.store.leader.lease_server import LeaseServer
 from hasys.store.leader.own_link_failure_detection import is_isolated_by_own_link_failure
 from hasys.store.log.file_operations import LogDirectory
-from hasys.store.log.shutdown_reasons import DiskFailed, TakeOverAsSite, YieldToSite
+from hasys.store.log.shutdown_reasons import DiskFailed, NodeReplaced, TakeOverAsSite, YieldToSite
 from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.sites import generations
@@ -51,6 +52,8 @@ from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
 from hasys.store.witness_jobs import WitnessJobRunner
 from hasys.util.cancellation import run_until_cancelled
+from hasys.util.certificate_validity import read_key_generation
+from hasys.util.files import replace_file
 
 log = logging.getLogger("hasys.store")
 
@@ -76,7 +79,9 @@ class Store:
         self._timing, _ = cluster_and_node_object_updates.current_timing(config, self.machine)
         self.engine = _create_engine(config, self._timing, self.machine, self._engine_callbacks())
         self.assigned = AssignmentCache(self.machine, self._watchdog_timeout, self.engine.awaited_remote_members)
-        self.leases = LeaseServer(config, self.engine, self.assigned, self._timing)
+        self.leases = LeaseServer(
+            config, self.engine, self.assigned, self._timing, key_generation=read_key_generation(config.certificate)
+        )
         self._clock = asyncio.get_running_loop().time
         metrics = StoreMetrics(self._clock)
         self.controllers = Controllers(config, self.machine, self.engine, self.leases, metrics.get)
@@ -224,7 +229,7 @@ def _create_engine(
         timing,
         machine,
         data_dir=config.data_dir,
-        prepare=generations.run_pending_transition,
+        prepare=partial(peer_replacement.prepare_log, config),
         callbacks=callbacks,
     )
 
@@ -290,6 +295,8 @@ def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None
         if isinstance(error, YieldToSite):
             generations.schedule_yield(LogDirectory(config.data_dir), error.members)
             TakeoverCheck(config.takeover_check_file).delete_record()
+        if isinstance(error, NodeReplaced):
+            replace_file(config.replaced_marker, b"")
         if isinstance(error, TakeOverAsSite):
             generations.schedule_takeover(LogDirectory(config.data_dir), config, planned=True)
     text = join_texts("; ", map(str, failed))

@@ -13,6 +13,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.model import key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 
@@ -24,6 +25,8 @@ _EXTENSIONS, _IP_ADDRESS = 0xA3, 0x87
 """The DER tags of a certificate's extensions, and of an address among its alternative names."""
 _ALTERNATIVE_NAMES = b"\x55\x1d\x11"
 """The object identifier 2.5.29.17."""
+_SERIAL_NUMBER = b"\x55\x04\x05"
+"""The object identifier 2.5.4.5, an attribute of a subject."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +80,24 @@ def read_names(certificate: Path) -> set[str]:
             msg("certificate_file.not_pem", "{path}: not a PEM certificate", path=certificate)
         ) from None
     return {name.decode(errors="replace") for name in names} | ({"self-signed"} if issuer == subject else set())
+
+
+def read_key_generation(certificate: Path) -> int:
+    """Return the key generation (:mod:`hasys.model.key_generation`) of a PEM certificate. Raise ``ConfigRefused``."""
+    try:
+        der = _first_certificate_der(certificate.read_text("ascii"))
+        signed_part = _children(_children(_children(der)[0][1])[0][1])
+        _, subject = signed_part[5 if signed_part[0][0] == _VERSION else 4]
+        attributes = (_children(_children(part)[0][1]) for _, part in _children(subject))
+        return key_generation.parse(
+            next((value.decode() for (_, kind), (_, value) in attributes if kind == _SERIAL_NUMBER), "")
+        )
+    except OSError as e:
+        raise ConfigRefused(f"{certificate}: {e.strerror}") from None
+    except (ValueError, IndexError):
+        raise ConfigRefused(
+            msg("certificate_file.not_pem", "{path}: not a PEM certificate", path=certificate)
+        ) from None
 
 
 def _children(der: bytes) -> list[tuple[int, bytes]]:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from hasys.model import key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.util.certificate_validity import is_clock_behind
@@ -37,8 +38,7 @@ def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.
 
 def node_name(certificate: Mapping[str, Any] | None) -> str:
     """Return the node name in a certificate from ``getpeercert``. Raise :class:`NotANodeCertificate` if it has none."""
-    parts: Iterable[Any] = (certificate or {}).get("subject", ())
-    subject = {key: value for part in parts for key, value in part}
+    subject = _subject(certificate)
     if subject.get("organizationalUnitName") != "node" or "commonName" not in subject:
         raise NotANodeCertificate(
             msg(
@@ -48,3 +48,13 @@ def node_name(certificate: Mapping[str, Any] | None) -> str:
             )
         )
     return str(subject["commonName"])
+
+
+def peer_key_generation(certificate: Mapping[str, Any] | None) -> int:
+    """Return the key generation (:mod:`hasys.model.key_generation`) of a certificate from ``getpeercert``."""
+    return key_generation.parse(_subject(certificate).get(key_generation.SUBJECT_ATTRIBUTE, ""))
+
+
+def _subject(certificate: Mapping[str, Any] | None) -> dict[str, str]:
+    parts: Iterable[Any] = (certificate or {}).get("subject", ())
+    return {key: value for part in parts for key, value in part}

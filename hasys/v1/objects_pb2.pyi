@@ -5250,6 +5250,26 @@ class ClusterStatus(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class ReplacedServersEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     TTL_MAX_FIELD_NUMBER: _builtins.int
     TIMING_VERSION_FIELD_NUMBER: _builtins.int
@@ -5259,6 +5279,7 @@ class ClusterStatus(_message.Message):
     HEIR_FIELD_NUMBER: _builtins.int
     BEHIND_FIELD_NUMBER: _builtins.int
     REMOVED_SERVERS_FIELD_NUMBER: _builtins.int
+    REPLACED_SERVERS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     timing_version: _builtins.int
     level: _builtins.int
@@ -5283,6 +5304,12 @@ class ClusterStatus(_message.Message):
         joined is rejected, unless a member has that name again.
         """
 
+    @_builtins.property
+    def replaced_servers(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The servers of a two-node cluster that were replaced under the same name, each with the key generation that began
+        then. Their node certificates and administrator's certificates of earlier generations are rejected.
+        """
+
     def __init__(
         self,
         *,
@@ -5295,10 +5322,11 @@ class ClusterStatus(_message.Message):
         heir: _builtins.str = ...,
         behind: _builtins.int = ...,
         removed_servers: _abc.Iterable[_builtins.str] | None = ...,
+        replaced_servers: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ttl_max", b"ttl_max"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "cluster_id", b"cluster_id", "heir", b"heir", "history", b"history", "home", b"home", "level", b"level", "removed_servers", b"removed_servers", "timing_version", b"timing_version", "ttl_max", b"ttl_max"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "cluster_id", b"cluster_id", "heir", b"heir", "history", b"history", "home", b"home", "level", b"level", "removed_servers", b"removed_servers", "replaced_servers", b"replaced_servers", "timing_version", b"timing_version", "ttl_max", b"ttl_max"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

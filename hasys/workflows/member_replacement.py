@@ -126,6 +126,16 @@ async def replace_member(
     return response
 
 
+async def finish_reinstallation(
+    client: Client, name: str, timeout: float, on_progress: ProgressCallback, on_warning: ProgressCallback
+) -> None:
+    """Prepare a new machine that has joined under a member's name, and wait for its replicas."""
+    groups = await list_groups_of_node(client, name)
+    await _prepare_node(client, name, groups, timeout, on_progress, on_warning, is_reinstalled=True)
+    await _wait_for_replicas(client, name, groups, timeout, on_progress)
+    await _warn_about_differences(client, name, groups, on_warning)
+
+
 async def include_node(
     client: Client,
     node: str,

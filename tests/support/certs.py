@@ -45,7 +45,14 @@ def make_ca(cluster_id: str = "test-cluster") -> ClusterCa:
 
 
 def issue(
-    ca: ClusterCa, directory: Path, name: str, *, ou: str = "node", ips: tuple[str, ...] = (), valid_days: int = 365
+    ca: ClusterCa,
+    directory: Path,
+    name: str,
+    *,
+    ou: str = "node",
+    ips: tuple[str, ...] = (),
+    valid_days: int = 365,
+    key_generation: int = 0,
 ) -> CertificateFiles:
     """Write ca.crt, node.crt and node.key (mode 0600) to ``directory``.
 
@@ -57,6 +64,7 @@ def issue(
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, f"hasys:{ca.cluster_id}"),
             x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, ou),
             x509.NameAttribute(NameOID.COMMON_NAME, name),
+            *([x509.NameAttribute(NameOID.SERIAL_NUMBER, str(key_generation))] if key_generation else []),
         ]
     )
     alt_names: list[x509.GeneralName] = [x509.DNSName(name)]

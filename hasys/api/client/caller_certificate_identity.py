@@ -16,7 +16,7 @@ from urllib.parse import quote, unquote
 from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_user
 from hasys.api.schema import string_formats
 from hasys.api.schema.errors import NO_ROLE, Denied, Invalid, NotAMember
-from hasys.model import compat
+from hasys.model import compat, key_generation
 from hasys.model.certificate_names import server_admin_name
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -143,10 +143,15 @@ class Authenticator:
     """The component that identifies the callers of one cluster by their certificates."""
 
     def __init__(
-        self, cluster_id: str, members: Mapping[str, bool], get_removed_servers: Callable[[], Iterable[str]] = tuple
+        self,
+        cluster_id: str,
+        members: Mapping[str, bool],
+        get_removed_servers: Callable[[], Iterable[str]] = tuple,
+        get_replaced_servers: Callable[[], Mapping[str, int]] = dict,
     ) -> None:
         """``members`` maps the name of each member to whether it runs a store."""
         self._get_removed_servers = get_removed_servers
+        self._get_replaced_servers = get_replaced_servers
         self._organization = f"hasys:{cluster_id}"
         self._members = dict(members)
 
@@ -208,6 +213,18 @@ class Authenticator:
                         "authentication.removed_server",
                         "the certificate {name} belongs to {node}, which was removed from the cluster: run the command "
                         "on a member",
+                        name=name,
+                        node=server,
+                    )
+                )
+        generation = key_generation.parse(attributes.get(key_generation.SUBJECT_ATTRIBUTE, ""))
+        for server, minimum in self._get_replaced_servers().items():
+            if generation < minimum and (role, name) in ((NODE, server), (ADMIN, server_admin_name(server))):
+                raise NotAMember(
+                    msg(
+                        "authentication.replaced_server",
+                        "the certificate {name} belongs to the machine that was {node} before {node} was replaced: "
+                        "run 'hasys leave' on that machine, and other commands on a member",
                         name=name,
                         node=server,
                     )

@@ -101,6 +101,7 @@ class ApiServer:
             config.cluster_id,
             {m.name: m.has_store for m in config.members},
             lambda: cluster.status.removed_servers if (cluster := machine.cluster()) is not None else (),
+            lambda: cluster.status.replaced_servers if (cluster := machine.cluster()) is not None else {},
         )
         self._forwarder = Forwarder(config, engine)
         writer = CommandWriter(engine, config.name)

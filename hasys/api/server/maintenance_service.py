@@ -49,7 +49,10 @@ class MaintenanceService:
 
     # ------------------------------------------------------------ members
     async def list_members(self, request: api_pb2.ListMembersRequest, call: CallContext) -> api_pb2.ListMembersResponse:
-        return api_pb2.ListMembersResponse(members=self._member_views(), cluster_id=self._config.cluster_id)
+        replaced = cluster.status.replaced_servers.values() if (cluster := self._machine.cluster()) is not None else ()
+        return api_pb2.ListMembersResponse(
+            members=self._member_views(), cluster_id=self._config.cluster_id, key_generation=max(replaced, default=0)
+        )
 
     async def add_member(self, request: api_pb2.AddMemberRequest, call: CallContext) -> api_pb2.ChangeMemberResponse:
         """Add a member or change its addresses. Raise ``Invalid`` or ``Refused`` if that is not possible."""

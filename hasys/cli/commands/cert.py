@@ -33,6 +33,7 @@ from hasys.node.pki import (
     read_certificate,
 )
 from hasys.util import grpc_event_loop
+from hasys.util.certificate_validity import read_key_generation
 from hasys.util.files import read_text, replace_files
 
 _EXPIRY_WARNING_PERIOD = datetime.timedelta(days=60)
@@ -120,7 +121,7 @@ def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path
                 ca_dir=ca_dir,
             )
         ) from None
-    new = _reissue(authority, old, certificate)
+    new = _reissue(authority.for_generation(read_key_generation(certificate)), old, certificate)
     replace_files({
         key: (new.key_pem, 0o600),
         certificate: (new.certificate_pem, 0o644),

@@ -14,6 +14,7 @@ from hasys.cli.output.printing import output_option, print_json, print_renderabl
 from hasys.cli.output_translation import translate
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.model import key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import paths as node_paths
@@ -146,6 +147,9 @@ def run_checks(path: Path | None) -> Iterable[Finding]:
 
 def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
     """Yield the findings of the checks that need the node's configuration."""
+    if config.replaced_marker.exists():
+        advice = msg("cli_doctor.erase_replaced", "erase this machine before you use it again")
+        yield Finding(BAD, "node settings", key_generation.describe_replaced(config.name), advice)
     yield host_checks.check_certificate("node certificate", config.certificate)
     yield host_checks.check_certificate("authority", config.ca)
     if (ca_finding := check_ca_key(config)) is not None:

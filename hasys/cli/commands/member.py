@@ -21,7 +21,7 @@ from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.config import Member, endpoint
+from hasys.config import Member, NodeConfig, endpoint
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
@@ -211,6 +211,8 @@ def remove(name: str, update_groups: bool) -> None:
 @_OUT_OPTION
 @_SECRET_OPTION
 @timeout_option("10m", "for NEW to join, and then for its replicas. After a timeout, run the command again to resume")
+@click.option("--yes", is_flag=True, help="With two nodes: confirm that OLD is powered off and will be erased.")
+@click.option("--accept-loss", is_flag=True, help="With two nodes: give up the writes that only OLD may have had.")
 @context_option
 @click.pass_context
 def replace(
@@ -224,6 +226,8 @@ def replace(
     out: Path | None,
     secret: Path | None,
     timeout: float,
+    yes: bool,
+    accept_loss: bool,
 ) -> None:
     """Replace the member OLD, which may have failed, with the new machine NEW.
 
@@ -232,8 +236,17 @@ def replace(
     OLD in every group, removes OLD, and waits until NEW has a replica of the data. If it is interrupted, run it again.
 
     NEW may be the same name as OLD. The command is refused if a failed OLD has the only current replica of some data.
+
+    In a two-node cluster without a witness, OLD must be powered off and NEW must be the same name. Run the command as
+    root on the surviving node. It revokes the keys of OLD. See 'hasys docs two-nodes-replace'.
     """
-    _prepare_local_server(needs_ca=ca is None)
+    if (survivor := _prepare_local_server(needs_ca=ca is None)) is not None:
+        from hasys.cli.commands.member_replace_peer import replace_peer
+
+        peer = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
+        show = partial(_print_join_instructions, peer)
+        replace_peer(survivor, old, peer, timeout, confirmed=yes, accept_loss=accept_loss, print_instructions=show)
+        return
     if all(ctx.get_parameter_source(option) is ParameterSource.DEFAULT for option in ("role", "site")):
         role, site = _choose_role_and_site(old, name) or (role, site)
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
@@ -244,23 +257,27 @@ def _is_interactive() -> bool:
     return sys.stdin.isatty()
 
 
-def _prepare_local_server(*, needs_ca: bool) -> None:
-    """If this machine is a member, refuse a two-node cluster, and copy the CA key here if that is necessary."""
+def _prepare_local_server(*, needs_ca: bool) -> NodeConfig | None:
+    """Return this machine's member of a two-node cluster. On any other member, copy the CA key here if necessary."""
     cluster_dir = context_path().expanduser().resolve()
     cluster_dir = cluster_dir.parent if cluster_dir.is_dir() else cluster_dir.parent.parent
     for config in load_local_members(cluster_dir.glob("*/node.yaml"))[:1]:
-        if config.policy:  # Without its peer, this node could report only that it has no majority.
-            raise Refused(
-                msg(
-                    "cli_member.two_nodes_fixed",
-                    "the members of a two-node cluster without a witness cannot be replaced; create the cluster "
-                    "again as 'hasys docs two-nodes' describes",
+        if config.policy:
+            if needs_ca and not (cluster_dir / "ca" / "ca.key").exists():
+                raise Refused(
+                    msg(
+                        "cli_member.survivor_has_no_ca",
+                        "{node} does not have the CA key; specify a copy with --ca, or restore it with 'hasys restore "
+                        "FILE --ca-only'",
+                        node=config.name,
+                    )
                 )
-            )
+            return config
         if needs_ca and not (cluster_dir / "ca" / "ca.key").exists():
             from hasys.cli.commands.cert import copy_ca_key
 
             copy_ca_key(config)
+    return None
 
 
 def _choose_role_and_site(old: str, name: str) -> tuple[str, str] | None:

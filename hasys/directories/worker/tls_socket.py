@@ -23,7 +23,8 @@ from hasys.directories.protocol.environment_interfaces import Buffer
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.worker.rate_limiter import RateLimiter
 from hasys.model.coded_messages import msg
-from hasys.util.tls import node_name, tls_context
+from hasys.util.certificate_validity import read_key_generation
+from hasys.util.tls import node_name, peer_key_generation, tls_context
 
 TLS_RECORD_BYTES = 16384
 """The maximum plaintext size of a TLS record."""
@@ -62,6 +63,7 @@ class TlsSocket:
         self._sock = sock
         self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
         context = tls_context(Path(settings.ca), Path(settings.certificate), Path(settings.key), server=server)
+        self._key_generation = read_key_generation(Path(settings.certificate))
         self._tls = context.wrap_bio(self._in, self._out, server_side=server)
         self._recv_buffer = memoryview(bytearray(_RECV_BYTES))
         self._unsent: deque[memoryview] = deque()
@@ -90,7 +92,16 @@ class TlsSocket:
                 raise
         self._send_blocking(deadline)
         self._sock.setblocking(False)
-        return node_name(self._tls.getpeercert())
+        name = node_name(self._tls.getpeercert())
+        if peer_key_generation(self._tls.getpeercert()) != self._key_generation:
+            raise ConnectionError(
+                msg(
+                    "directory_worker.other_key_generation",
+                    "this machine or the one that responds as {node} has been replaced",
+                    node=name,
+                )
+            )
+        return name
 
     def _send_blocking(self, deadline: float) -> None:
         self._sock.settimeout(max(0.001, deadline - time.monotonic()))

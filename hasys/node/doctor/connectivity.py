@@ -19,11 +19,12 @@ from hasys.guard.event_loop import EventLoop
 from hasys.guard.lease_sockets import LeaseSockets
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest, decode, encode
 from hasys.lease.wire import DatagramRefused, parse_secret
-from hasys.model import compat
+from hasys.model import compat, key_generation
 from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError
 from hasys.model.message_codes import Code
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
+from hasys.util.certificate_validity import read_key_generation
 from hasys.util.role_lock import RoleLock
 
 _TIMEOUT_SECONDS = 0.7
@@ -67,7 +68,8 @@ def _probe_tcp(config: NodeConfig) -> set[tuple[str, int]]:
 
 def _probe_udp(config: NodeConfig) -> set[NetworkPath]:
     """Send a small and a large probe on every network path, and return the paths on which a reply came back."""
-    key, answered = parse_secret(config.node_secret.read_bytes()), set[NetworkPath]()
+    secret, answered = parse_secret(config.node_secret.read_bytes()), set[NetworkPath]()
+    key = key_generation.bind_key(secret, read_key_generation(config.certificate))
 
     def on_datagram(data: bytes, _: bool) -> bool:
         try:

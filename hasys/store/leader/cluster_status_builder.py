@@ -43,6 +43,7 @@ from hasys.store.leader.farm_instance_controller import instance_blocking_rollou
 from hasys.store.leader.lease_server import LeaseServer
 from hasys.store.leader.max_start_duration import max_start_duration
 from hasys.store.leader.status_cache import GroupStatusCache, GroupStatusInputs
+from hasys.store.peer_replacement import peer_replacement_hint
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS
 from hasys.v1 import api_pb2 as api
@@ -226,7 +227,8 @@ class StatusBuilder:
             )
         if name in status.connected:
             return NodeState.NOT_READY.value, msg("node_status.no_leader", "there is no leader")
-        return NodeState.LOST.value, msg("node_status.unreachable_from", "unreachable from {node}", node=self._name)
+        message = msg("node_status.unreachable_from", "unreachable from {node}", node=self._name)
+        return NodeState.LOST.value, message + peer_replacement_hint(self._config, name)
 
     @staticmethod
     def _add_guard_and_lease_status(result: api.NodeView, info: Node, facts: NodeFacts) -> None:

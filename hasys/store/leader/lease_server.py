@@ -21,6 +21,7 @@ from hasys.lease import connectivity_probe, gateway_wire, wire
 from hasys.lease.assignments import Assignments
 from hasys.lease.grantor import Grantor
 from hasys.lease.leader_view_of_guards import NodeFacts
+from hasys.model.key_generation import bind_key
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.leader.duplicate_members import DuplicateDetector
@@ -70,6 +71,8 @@ class LeaseServer:
         assignments: Callable[[], Assignments],
         timing: Timing,
         ttl_max: float = 0.0,
+        *,
+        key_generation: int = 0,
     ) -> None:
         secret = wire.parse_secret(config.lease_secret.read_bytes())
         self.config = config
@@ -89,7 +92,7 @@ class LeaseServer:
         self._assignments = assignments
         self._last_assignments: Assignments | None = None
         self._leader = ""
-        self._secret = secret
+        self._secret, self._key_generation = secret, key_generation
         self._peers: dict[str, _GuardPeer] = {}
         self._by_datagram: dict[bytes, _GuardPeer] = {}
         """The peers, indexed by their last two keep-alives."""
@@ -145,7 +148,8 @@ class LeaseServer:
                 self._by_datagram.pop(datagram, None)
         for member in self._members.values():
             if member.runs_groups and member.name not in self._peers:
-                self._peers[member.name] = _GuardPeer(member, wire.derive_key(self._secret, member.name))
+                key = bind_key(wire.derive_key(self._secret, member.name), self._key_generation)
+                self._peers[member.name] = _GuardPeer(member, key)
                 self.grantor.add_member(member.name)
 
     def on_change(self, callback: Callable[[], None]) -> None:

@@ -22,7 +22,7 @@ from google.protobuf.message import DecodeError
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
+from hasys.util.certificate_validity import is_clock_behind, read_key_generation, wrong_clock_message
 from hasys.util.files import signature
 from hasys.util.tls import NotANodeCertificate, node_name, tls_context
 from hasys.v1 import raft_pb2 as pb
@@ -118,6 +118,8 @@ class TlsContexts:
     config: NodeConfig
     loaded_signature: tuple[object, ...] = ()
     """The signature of the files when they were last read."""
+    key_generation: int = 0
+    """The key generation of the certificate. See :mod:`hasys.model.key_generation`."""
 
     @classmethod
     def load(cls, config: NodeConfig) -> TlsContexts:
@@ -127,7 +129,8 @@ class TlsContexts:
         if current[0]:
             log.warning("%s", wrong_clock_message(config.certificate))
         try:
-            return cls(tls_context(*files, server=True), tls_context(*files, server=False), config, current)
+            server, client = tls_context(*files, server=True), tls_context(*files, server=False)
+            return cls(server, client, config, current, read_key_generation(config.certificate))
         except OSError as e:
             names = ", ".join(str(file) for file in files)
             raise ConfigRefused(
@@ -157,6 +160,7 @@ class TlsContexts:
             log.warning("keeping the previous certificate: %s", e)
             return
         self.server, self.client, self.loaded_signature = reloaded.server, reloaded.client, reloaded.loaded_signature
+        self.key_generation = reloaded.key_generation
 
 
 def certificate_validity_advice(error: Exception | None) -> str:
@@ -206,7 +210,14 @@ class Sender(asyncio.Protocol):
     Urgent messages queue behind at most ``WRITE_HIGH_BYTES`` of bulk.
     """
 
-    def __init__(self, expected_peer: str, hello: pb.Hello, on_open: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        expected_peer: str,
+        hello: pb.Hello,
+        on_open: Callable[[], None],
+        check_keys: Callable[[str, asyncio.BaseTransport], None] = lambda name, transport: None,
+    ) -> None:
+        self._check_keys = check_keys
         self._peer_name = expected_peer
         self._hello = hello
         self._on_open = on_open
@@ -223,6 +234,7 @@ class Sender(asyncio.Protocol):
             name = peer_name(transport)
             if name != self._peer_name:
                 raise PeerRejected(f"{name} responded at the address of {self._peer_name}")
+            self._check_keys(name, transport)
         except PeerRejected as e:
             self._close(e)
             return
@@ -290,7 +302,7 @@ class Sender(asyncio.Protocol):
             self.closed.set_result(exc)
 
     def abort(self) -> None:
-        if self._transport is not None:
+        if self._transport is not None and not self._transport.is_closing():
             self._transport.abort()
 
     def _close(self, error: Exception) -> None:
@@ -317,6 +329,7 @@ class Receiver(asyncio.Protocol):
         try:
             self.name = peer_name(transport)
             self._owner.check_member(self.name)
+            self._owner.check_keys(self.name, transport)
             set_socket_options(transport)
         except PeerRejected as e:
             self._refuse(e)
@@ -353,7 +366,7 @@ class Receiver(asyncio.Protocol):
             self._owner.on_closed(self)
 
     def abort(self) -> None:
-        if self._transport is not None:
+        if self._transport is not None and not self._transport.is_closing():
             self._transport.abort()
 
     def _refuse(self, error: PeerRejected) -> None:
@@ -371,11 +384,13 @@ class Receiver(asyncio.Protocol):
 class ReceiverOwner(Protocol):
     """The object to which a :class:`Receiver` reports.
 
-    ``check_member`` raises :class:`PeerRejected` if the name is not that of another member. ``on_hello`` raises it if
-    the ``Hello`` is invalid, and otherwise returns the index of the connection's network.
+    ``check_member`` raises :class:`PeerRejected` if the name is not that of another member, and ``check_keys`` if
+    the peer's certificate is of another key generation. ``on_hello`` raises it if the ``Hello`` is invalid, and
+    otherwise returns the index of the connection's network.
     """
 
     def check_member(self, name: str) -> None: ...
+    def check_keys(self, name: str, transport: asyncio.BaseTransport) -> None: ...
     def on_hello(self, receiver: Receiver, hello: pb.Hello) -> int: ...
     def on_message(self, peer: str, message: pb.Message, network: int) -> None: ...
     def on_closed(self, receiver: Receiver) -> None: ...

@@ -30,3 +30,7 @@ class YieldToSite(HasysError):
             )
         )
         self.members = members
+
+
+class NodeReplaced(HasysError):
+    """The peer has replaced this node with another machine, so this store must never run again."""

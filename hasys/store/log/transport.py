@@ -17,10 +17,13 @@ from dataclasses import dataclass
 
 from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member, NodeConfig
+from hasys.model import key_generation
 from hasys.store.log import connections
 from hasys.store.log.peer_connection_acceptor import ConnectionAcceptor
 from hasys.store.log.peers import Peer, PeerPath, create_peer, open_socket
+from hasys.store.log.shutdown_reasons import NodeReplaced
 from hasys.store.raft.state import OutgoingMessage
+from hasys.util.tls import peer_key_generation
 from hasys.v1 import raft_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -156,6 +159,16 @@ class Transport:
                 f"{name} is not a peer of this store"
             )
 
+    def check_keys(self, name: str, transport: asyncio.BaseTransport) -> None:
+        """Reject a peer of another key generation. A later one tells a two-node member that it has been replaced."""
+        generation = peer_key_generation(transport.get_extra_info("peercert"))
+        if generation < self._tls.key_generation:
+            raise connections.PeerRejected(f"the keys of this {name} were revoked when {name} was replaced")
+        if generation > self._tls.key_generation:
+            if self._config.policy:
+                self._callbacks.on_failure(NodeReplaced(key_generation.describe_replaced(self._config.name)))
+            raise connections.PeerRejected(f"{name} has a later key generation, so the keys of this node are revoked")
+
     def on_hello(self, receiver: connections.Receiver, hello: pb.Hello) -> int:
         """Validate a peer's ``Hello``, register its connection, and return the index of the connection's network."""
         if hello.protocol != connections.PROTOCOL_VERSION:
@@ -255,7 +268,9 @@ class Transport:
         backoff = MIN_BACKOFF_SECONDS
         while True:
             path.redial.clear()
-            sender = connections.Sender(peer.name, self._build_hello(network), lambda: self._on_path_opened(peer, path))
+            sender = connections.Sender(
+                peer.name, self._build_hello(network), lambda: self._on_path_opened(peer, path), self.check_keys
+            )
             started = asyncio.get_running_loop().time()
             error = await sender.closed if await self._dial(peer, path, sender) else None
             if isinstance(error, connections.NotAMember):

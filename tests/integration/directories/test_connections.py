@@ -195,3 +195,9 @@ def run_until(loop: EventLoop, condition: Callable[[], bool]) -> None:
     poll()
     loop.run()
     assert condition()
+
+
+def test_worker_of_another_key_generation_is_rejected(worker: FakeWorker, authority: ClusterCa, tmp_path: Path) -> None:
+    client, server = connect(worker, make_settings(issue(authority, tmp_path / "n1", "n1", key_generation=1)))
+    assert has_message(str(client), "directory_worker.other_key_generation")
+    assert isinstance(server, str)

@@ -436,3 +436,24 @@ def test_corrupted_area_decodes_as_block_or_is_refused_or_torn(seed: int) -> Non
         with suppress(TornWrite, Refused):
             block = decode(SLOT, bytes(area.ljust(AREA_BYTES, b"\0")))
             assert isinstance(block, ClaimBlock)
+
+
+# ---------------------------------------------------------------------- key generations
+
+
+def test_block_states_its_key_generation() -> None:
+    block = replace(BLOCK, key_generation=2)
+    assert decode(SLOT, encode(SLOT.cluster, block).ljust(AREA_BYTES, b"\0")) == block
+
+
+@pytest.mark.parametrize("later", ["own", "peer"])
+def test_replaced_machine_neither_writes_nor_adopts_the_claims_of_its_successor(later: str) -> None:
+    table, blocks = ClaimTable("n1", 5.0), {"own": BLOCK, "peer": replace(BLOCK, node="n2", claims={})}
+    blocks[later] = replace(blocks[later], key_generation=1)
+    table.on_round(DiskRound(None, 0.0, **blocks), 0.0)
+    assert table.is_superseded
+    assert not table.claims
+    assert table.next_claims_to_write() is None
+    table.key_generation = 1
+    table.on_round(DiskRound(None, 1.0, **blocks), 1.0)
+    assert table.is_lock_held("web")
