@@ -101,6 +101,7 @@ nav:
           - guides/load-balancing.md
           - guides/external-load-balancers.md
           - guides/dns-names.md
+          - guides/netbios-names.md
       - Operate a cluster:
           - guides/daily-operation.md
           - guides/maintenance.md

@@ -14,6 +14,12 @@ kind: VirtualIP
 metadata: {name: files-ip, group: files}
 spec: {address: 192.0.2.175/24, interface: eth0, after: [files-data]}
 ---
+# Windows clients find the address under this name. For clients in other networks, add winsServers.
+apiVersion: hasys/v1
+kind: NetbiosName
+metadata: {name: files-name, group: files}
+spec: {name: FILES, after: [files-ip]}
+---
 # On each node, smb.conf must end with this line: include = /run/hasys/smb.conf
 apiVersion: hasys/v1
 kind: Share

@@ -728,11 +728,12 @@ _REASONS = (
     ),
     EventReason(
         "NameWritten", N, "{resource} now points to {node}: {cause}",
-        meaning="The DNS name now resolves to the addresses of that node.",
+        meaning="The DNS or NetBIOS name now resolves to the addresses of that node.",
     ),
     EventReason(
         "NameNotWritten", W, "{resource} could not be pointed to {node}: {cause}",
-        meaning="A name server did not accept the update, so its clients get another address. The group keeps running.",
+        meaning="A name server did not accept the update, or another host has the NetBIOS name. Clients get another "
+        "address. The group keeps running.",
         advice="Fix the problem in the message. The update is retried every 5 s.",
     ),
     EventReason(

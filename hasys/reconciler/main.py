@@ -36,7 +36,7 @@ from hasys.reconciler import node_boot_hook, persistent_object_cache
 from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.delegated_operations import CommandExecutor
-from hasys.reconciler.dns_targets import find_dns_target
+from hasys.reconciler.dns_targets import find_dns_target, find_netbios_address
 from hasys.reconciler.drill_scheduler import DrillScheduler
 from hasys.reconciler.drills import DrillCoordinator
 from hasys.reconciler.fact_reporter import FactReporter
@@ -325,6 +325,7 @@ class Agent:
                 get_cluster_generation=lambda: self.cache.cluster_generation,
                 create_server_check=BackendCheckFactory(base_cgroup, config.name).create_probe,
                 get_dns_target=partial(find_dns_target, self.cache, config.name),
+                get_netbios_address=partial(find_netbios_address, self.cache, config.name),
                 get_pooler_environment=partial(build_pooler_environment, self.cache, config.name, databases),
             ).create,
             replicas=CompositeReplicaManager((databases, directories)),

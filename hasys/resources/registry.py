@@ -18,6 +18,7 @@ from hasys.resources.driver import Driver, DriverContext, TemporaryError
 from hasys.resources.kind_registration import Implementation
 from hasys.resources.load_balancer.driver import ServerCheck
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
+from hasys.resources.netbios_name.responder import NameAddress
 from hasys.resources.pooler.interfaces import PoolerEnvironment
 from hasys.resources.postgresql.driver import ReplicaHandle
 from hasys.resources.replicated_directory.driver import WorkerHandle as Worker
@@ -41,6 +42,7 @@ _IMPLEMENTATION_PATHS = (
     "hasys.resources.delay:DELAY",
     "hasys.resources.dns_name.kind_registration:DNS_NAME",
     "hasys.resources.load_balancer.kind_registration:LOAD_BALANCER",
+    "hasys.resources.netbios_name.driver:NETBIOS_NAME",
     "hasys.resources.pooler.kind_registration:POOLER",
     "hasys.resources.postgresql.kind_registration:POSTGRESQL",
     "hasys.resources.replicated_directory.kind_registration:REPLICATED_DIRECTORY",
@@ -110,6 +112,8 @@ class DriverFactory:
     ipvs: Ipvs = field(default_factory=KernelIpvs)
     get_dns_target: Callable[[pb.DnsName], DnsTarget] = lambda name: DnsTarget((), 0)
     """Return the addresses that a name should resolve to while its group runs here."""
+    get_netbios_address: Callable[[pb.NetbiosName], NameAddress | None] = lambda name: None
+    """Return the virtual IP to which a NetBIOS name resolves on this node, or None if there is none."""
     get_pooler_environment: Callable[[pb.Pooler], PoolerEnvironment] = lambda pooler: PoolerEnvironment()
     """Return this node's view of a pooler's database and addresses."""
 

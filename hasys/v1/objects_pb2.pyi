@@ -164,6 +164,7 @@ class Object(_message.Message):
     LOAD_BALANCER_FIELD_NUMBER: _builtins.int
     DNS_NAME_FIELD_NUMBER: _builtins.int
     POOLER_FIELD_NUMBER: _builtins.int
+    NETBIOS_NAME_FIELD_NUMBER: _builtins.int
     MONITOR_FIELD_NUMBER: _builtins.int
     FENCING_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
@@ -209,6 +210,8 @@ class Object(_message.Message):
     @_builtins.property
     def pooler(self) -> Global___Pooler: ...
     @_builtins.property
+    def netbios_name(self) -> Global___NetbiosName: ...
+    @_builtins.property
     def monitor(self) -> Global___Monitor: ...
     @_builtins.property
     def fencing(self) -> Global___Fencing: ...
@@ -239,16 +242,17 @@ class Object(_message.Message):
         load_balancer: Global___LoadBalancer | None = ...,
         dns_name: Global___DnsName | None = ...,
         pooler: Global___Pooler | None = ...,
+        netbios_name: Global___NetbiosName | None = ...,
         monitor: Global___Monitor | None = ...,
         fencing: Global___Fencing | None = ...,
         access: Global___Access | None = ...,
         manager: Global___Manager | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "node", b"node", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "node", b"node", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["group", "node", "virtual_ip", "application", "delay", "operation", "event", "cluster", "shared_disk", "database", "command", "systemd_unit", "replicated_volume", "postgresql", "replicated_directory", "config_file", "share", "load_balancer", "dns_name", "pooler", "monitor", "fencing", "access", "manager"]  # noqa: Y015
+    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["group", "node", "virtual_ip", "application", "delay", "operation", "event", "cluster", "shared_disk", "database", "command", "systemd_unit", "replicated_volume", "postgresql", "replicated_directory", "config_file", "share", "load_balancer", "dns_name", "pooler", "netbios_name", "monitor", "fencing", "access", "manager"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_kind) -> _WhichOneofReturnType_kind | None: ...
 
@@ -4125,6 +4129,73 @@ class DnsNameSpec(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DnsNameSpec: _TypeAlias = DnsNameSpec  # noqa: Y015
+
+@_typing.final
+class NetbiosName(_message.Message):
+    """A NetbiosName is a NetBIOS name that resolves to a virtual IP of the group, by broadcast and through WINS."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    METADATA_FIELD_NUMBER: _builtins.int
+    SPEC_FIELD_NUMBER: _builtins.int
+    STATUS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def metadata(self) -> Global___Metadata: ...
+    @_builtins.property
+    def spec(self) -> Global___NetbiosNameSpec: ...
+    @_builtins.property
+    def status(self) -> Global___ResourceStatus: ...
+    def __init__(
+        self,
+        *,
+        metadata: Global___Metadata | None = ...,
+        spec: Global___NetbiosNameSpec | None = ...,
+        status: Global___ResourceStatus | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NetbiosName: _TypeAlias = NetbiosName  # noqa: Y015
+
+@_typing.final
+class NetbiosNameSpec(_message.Message):
+    """Defines a NetbiosName and the WINS servers at which it is registered."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    WINS_SERVERS_FIELD_NUMBER: _builtins.int
+    AFTER_FIELD_NUMBER: _builtins.int
+    ON_START_FAILURE_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The name that Windows clients use, such as SHOP."""
+    on_start_failure: Global___OnFailure.ValueType
+    @_builtins.property
+    def wins_servers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The IPv4 addresses of the WINS servers. If absent, the name resolves only by broadcast."""
+
+    @_builtins.property
+    def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The name resolves to the first IPv4 virtual IP in this list that the node has."""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        wins_servers: _abc.Iterable[_builtins.str] | None = ...,
+        after: _abc.Iterable[_builtins.str] | None = ...,
+        on_start_failure: Global___OnFailure.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "name", b"name", "on_start_failure", b"on_start_failure", "wins_servers", b"wins_servers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NetbiosNameSpec: _TypeAlias = NetbiosNameSpec  # noqa: Y015
 
 @_typing.final
 class RealServer(_message.Message):

@@ -81,6 +81,8 @@ class _FormatEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Format.ValueTy
     """The path of a directory for user data. It may contain spaces and letters of any script."""
     FORMAT_DOMAIN: _Format.ValueType  # 62
     """A fully qualified domain name: shop.example.com."""
+    FORMAT_NETBIOS_NAME: _Format.ValueType  # 70
+    """A NetBIOS name: at most 15 letters, digits, '-' and '_'."""
     FORMAT_PERSON: _Format.ValueType  # 40
     """The name of a user or of a directory service's group: one printable line."""
     FORMAT_SHA256: _Format.ValueType  # 41
@@ -143,6 +145,8 @@ FORMAT_DIRECTORY: Format.ValueType  # 60
 """The path of a directory for user data. It may contain spaces and letters of any script."""
 FORMAT_DOMAIN: Format.ValueType  # 62
 """A fully qualified domain name: shop.example.com."""
+FORMAT_NETBIOS_NAME: Format.ValueType  # 70
+"""A NetBIOS name: at most 15 letters, digits, '-' and '_'."""
 FORMAT_PERSON: Format.ValueType  # 40
 """The name of a user or of a directory service's group: one printable line."""
 FORMAT_SHA256: Format.ValueType  # 41

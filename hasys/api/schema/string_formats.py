@@ -466,6 +466,15 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
         r"[\w][\w.-]{0,78}\$?",
         msg("format.share_name", "is not a valid share name: use letters, digits, '.', '_' and '-'"),
     ),
+    rules_pb2.FORMAT_NETBIOS_NAME: _make_pattern_check(
+        "NetBIOS name of at most 15 characters.",
+        r"[A-Za-z0-9][\w-]{0,14}",
+        msg(
+            "format.netbios_name",
+            "is not a valid NetBIOS name: use at most 15 letters, digits, '-' and '_', and begin with a letter "
+            "or digit",
+        ),
+    ),
     rules_pb2.FORMAT_SHARE_OPTION: check_share_option,
     rules_pb2.FORMAT_PERSON: check_user_name,
     rules_pb2.FORMAT_SHA256: _make_pattern_check(

@@ -1,4 +1,4 @@
-"""The check of ``hasys doctor`` that this node could update the DNS names of its groups after a failover."""
+"""The check of ``hasys doctor`` that this node could update the names of its groups after a failover."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ from hasys.model.coded_messages import msg
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 from hasys.reconciler import persistent_object_cache
 from hasys.resources.dns_name.driver import preflight_error
+from hasys.resources.netbios_name.client import check_server
+from hasys.v1 import objects_pb2 as pb
 
 
 def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
-    """Check that this node could update the DNS names of its groups after a failover.
+    """Check that this node could update the DNS and NetBIOS names of its groups after a failover.
 
     Yield a finding for each name, according to the agent's disk cache.
     """
@@ -25,6 +27,8 @@ def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
         if obj.HasField("group") and any(node.name == config.name for node in obj.group.spec.nodes)
     }
     for obj in objects:
+        if obj.HasField("netbios_name") and obj.netbios_name.metadata.group in own_groups:
+            yield from _check_wins_servers(obj.netbios_name.spec)
         if obj.HasField("dns_name") and obj.dns_name.metadata.group in own_groups and obj.dns_name.spec.servers:
             spec = obj.dns_name.spec
             problem = anyio.run(preflight_error, spec)
@@ -42,3 +46,15 @@ def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
                 problem or msg("doctor.dns_server_responds", "the name server responds"),
                 fix,
             )
+
+
+def _check_wins_servers(spec: pb.NetbiosNameSpec) -> Iterator[Finding]:
+    fix = msg("doctor.fix_netbios", "fix this before the group fails over to this node; see 'hasys docs netbios-names'")
+    for server in spec.wins_servers:
+        problem = anyio.run(check_server, server, spec.name.upper())
+        yield Finding(
+            WARN if problem else GOOD,
+            msg("doctor.check_dns_name", "name {name}", name=spec.name.upper()),
+            problem or msg("doctor.wins_server_responds", "the WINS server {server} responds", server=server),
+            fix if problem else "",
+        )

@@ -92,6 +92,15 @@ def test_dns_names(servers: Servers, page: Reader) -> None:
     assert servers.get(WEB) == "Hello from n2"
 
 
+@pytest.mark.page("guides/netbios-names.md")
+def test_netbios_names(servers: Servers, page: Reader) -> None:
+    """tests/e2e/shares/test_netbios.py resolves the name with Samba's client."""
+    page.run_through("hasys apply")
+    servers.wait_success("n1", "hasys events | grep NameWritten | grep SHOP")
+    page.run_rest()
+    assert "SHOP" not in servers["n1"].run("hasys get netbiosnames").output
+
+
 def responding_nodes(servers: Servers) -> set[str]:
     """Return the responses to so many connections that each serving node of the farm almost certainly gets one."""
     return {servers.get(FARM) for _ in range(24)}

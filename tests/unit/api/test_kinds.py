@@ -26,11 +26,11 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/virtual_ip_index.py",
         "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexed_objects.py",
         "store/leader/cluster_status_builder.py", "store/leader/placement_input_conversion.py", "store/transaction.py",
-        # Farms, monitors, sites and two other kinds refer to addresses.
+        # Farms, monitors, sites and three other kinds refer to addresses.
         "api/schema/farm_expansion.py", "api/server/local_status_without_quorum.py",
         "reconciler/farm_lookup_for_address_drivers.py", "api/schema/monitor_validation.py",
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
-        "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py",
+        "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py", "api/schema/kinds/netbios_name.py",
         # A pooler listens on the addresses of its group.
         "reconciler/pooler_environment.py", "workflows/postgresql_pooler.py",
         # 'hasys init' offers a first address.
@@ -108,6 +108,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # The agent supplies the health checks of servers, and the addresses of a name.
     "LoadBalancer": ("monitors/load_balancer_checks.py", "resources/registry.py"),
     "DnsName": ("cli/commands/site_checklist.py", "node/doctor/", "reconciler/dns_targets.py", "resources/registry.py"),
+    "NetbiosName": ("node/doctor/", "reconciler/dns_targets.py", "resources/registry.py"),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (
         "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "resources/registry.py",

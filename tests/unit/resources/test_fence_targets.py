@@ -38,6 +38,7 @@ AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "ConfigFile": (set(), ""),
     "Share": (set(), ""),
     "DnsName": (set(), "After a fence, the record stays unchanged"),
+    "NetbiosName": (set(), "After a fence, the WINS record stays"),
     "LoadBalancer": (set(), "A fence leaves its rules on that node"),
 }
 """For each kind, the fence targets that its driver gives the guard, and what a fence leaves behind on the node.

@@ -92,6 +92,7 @@ const MENU_ORDER = [
   'Share',
   'LoadBalancer',
   'DnsName',
+  'NetbiosName',
   'ConfigFile',
   'Command',
   'Delay',

@@ -41,6 +41,7 @@ const DEFAULT_NAMES: Record<string, string> = {
   Share: 'share',
   LoadBalancer: 'balancer',
   DnsName: 'name',
+  NetbiosName: 'netbios',
   PostgreSQL: 'postgresql',
   Pooler: 'pooler',
   Database: 'database',

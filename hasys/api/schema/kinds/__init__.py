@@ -52,6 +52,7 @@ _RESOURCE_MODULES = (
     "load_balancer",
     "dns_name",
     "pooler",
+    "netbios_name",
 )
 """The modules of this package that describe a kind of resource. Each one defines ``KIND``."""
 

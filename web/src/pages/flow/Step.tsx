@@ -26,6 +26,7 @@ const ICONS: Record<string, typeof IconAddressBook> = {
   Share: IconFolderShare,
   LoadBalancer: IconLoadBalancer,
   DnsName: IconWorldWww,
+  NetbiosName: IconWorldWww,
   PostgreSQL: IconDatabase,
   Pooler: IconLoadBalancer,
   Database: IconDatabase,

@@ -1,0 +1,1 @@
+"""NetbiosName resources: the name service packets, the responder, the client and the driver."""
