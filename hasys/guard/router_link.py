@@ -203,8 +203,7 @@ class PacketRouterLink:
         if now - self._last_query < (REFRESH_SECONDS if is_working else SEARCH_SECONDS):
             return
         self._last_query = now
-        if not is_working:
-            self._attach()
+        self._attach()  # The request must not announce a MAC address that the interface no longer has.
         if (network := self._network) is not None:
             self._arp_answers.clear()
             request = router_frames.build_arp_request(network.mac, network.address, self._router)
