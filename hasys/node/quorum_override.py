@@ -19,7 +19,7 @@ from hasys.guard.client import GuardClient, GuardUnavailable, connect
 from hasys.guard.protocol import EndOverride
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.farm_names import farm_of, instance_name
+from hasys.model.farm_names import farm_of, instance_name, is_instance
 from hasys.node import database_override
 from hasys.reconciler import persistent_object_cache
 from hasys.util import group_state_files
@@ -86,10 +86,11 @@ async def load_guard_config(socket_path: Path) -> NodeConfig | None:
         return None
 
 
-async def merge_local_guard_status(status: api.StatusResponse) -> None:
+async def merge_local_guard_status(status: api.StatusResponse, only: str = "") -> None:
     """Add the groups that guards on this machine run without a majority to ``status``.
 
-    The stores do not know about quorum overrides, so a status without a majority would omit them.
+    The stores do not know about quorum overrides, so a status without a majority would omit them. ``only`` is the name
+    of a group if the status is limited to that group.
     """
     for node in status.nodes:
         socket_path = guard_socket_path(status.cluster.name, node.name)
@@ -104,6 +105,11 @@ async def merge_local_guard_status(status: api.StatusResponse) -> None:
         failed = (
             permitted_groups & group_state_files.read(socket_path.parent, group_state_files.GroupState.FAILED).keys()
         )
+        if not only and (gateway := guard_status.get("gateway")):
+            # A store that has booted alone may know no groups, yet the operator must learn why they do not start.
+            waiting = {name for name in (*guard_status["tokens"], *gateway["standby"]) if not is_instance(name)}
+            for name in sorted(waiting - {group.name for group in status.groups}):
+                status.groups.add(name=name, phase="Blocked")
         for group in status.groups:
             override = next((o for o in guard_status["oaths"] if o["group"] == group.name), None)
             if group.name in failed:

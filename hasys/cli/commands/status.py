@@ -65,7 +65,7 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
     if not current.cluster.quorum:
         from hasys.node.quorum_override import merge_local_guard_status
 
-        await merge_local_guard_status(current)
+        await merge_local_guard_status(current, group)
     if output == "json":
         print_json(status_json(current))
         if not current.cluster.quorum:
