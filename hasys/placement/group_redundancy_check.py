@@ -55,7 +55,7 @@ def explain_no_takeover(group: Group, view: ClusterView) -> str:
     is_needed_for_quorum = holder in view.nodes and view.nodes[holder].seen.needed and not view.two_node_takeover
     if group.farm:
         return farm_relays.explain_not_redundant(group, view) or (
-            describe_quorum_loss(holder, view) if is_needed_for_quorum else ""
+            describe_quorum_loss(holder, view) if is_needed_for_quorum else _describe_takeover_faults(view)
         )
     spare = [  # This runs in every decision, so stop at the first usable node.
         candidate.node
@@ -81,6 +81,12 @@ def explain_no_takeover(group: Group, view: ClusterView) -> str:
             for node in others
         ),
     )
+
+
+def _describe_takeover_faults(view: ClusterView) -> str:
+    """Return the guards' reasons why one of two nodes would not take over the other's clients, or ""."""
+    nodes = sorted(view.nodes.items()) if view.two_node_takeover else ()
+    return join_texts("; ", (concat(name, ": ", node.seen.message) for name, node in nodes if node.seen.message))
 
 
 def describe_quorum_loss(node: str, view: ClusterView) -> str:
