@@ -238,7 +238,7 @@ long: $(STAMP)  ## suite: the tests marked long, one at a time: etcd, upgrades, 
 
 two-nodes: $(STAMP)  ## suite: every row of docs/guides/two-nodes.md on real nodes (root, long); ARGS="-x"
 	@$(BIN)/pytest -q tests/e2e/two_nodes/test_two_nodes.py tests/e2e/two_nodes/test_two_nodes_arbiter.py \
-		tests/e2e/two_nodes/test_two_nodes_alone_allowed.py $(ARGS)
+		tests/e2e/two_nodes/test_two_nodes_alone_allowed.py tests/e2e/two_nodes/test_two_nodes_gateway.py $(ARGS)
 
 observers: $(STAMP)  ## suite: three voters and eight observers, which only run groups (root, long); ARGS="-x"
 	@$(BIN)/pytest -q -s tests/e2e/membership/test_observers.py $(ARGS)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.lease.sole_owner_records import RecordFile
+from tests.proofs import proves
 from tests.sim.grants.gateway import GATEWAY_PROFILES, GatewaySimulation
 from tests.sim.grants.gateway_network import peer_of
 from tests.sim.grants.gateway_scenario import GatewayScenario
@@ -59,6 +60,7 @@ def test_active_writes_alone_five_ttls_after_the_standby_fails(pair):
     pair.assert_writes_are_acknowledged()
 
 
+@proves("gateway-2")
 def test_sole_owner_needs_no_router_and_boots_alone(pair):
     pair.set_power("n2", on=False)
     pair.wait_until_sole_owner("n1")
@@ -77,6 +79,7 @@ def test_sole_owner_resumes_after_a_stall(pair):
     pair.wait_until_active("n1")
 
 
+@proves("gateway-7")
 def test_armed_active_does_not_boot_alone(pair):
     pair.set_power("n2", on=False)
     pair.power_cycle("n1")
@@ -107,6 +110,7 @@ def test_sustained_loss_gives_one_holder(pair, node, direction, loss):
 
 
 @pytest.mark.parametrize("working", ["send_loss", "receive_loss"])
+@proves("gateway-3")
 def test_active_that_only_sends_or_only_receives_is_taken_over(pair, working):
     pair.set_cable("n1", **{working: 0.0})
     assert pair.wait_until_active("n2") < 7.0
@@ -126,6 +130,7 @@ def test_former_active_waits_when_its_echoes_return_after_the_new_owner_died(pai
 
 
 # ---------------------------------------------------------------------- Histories 6 and 7: router and switch
+@proves("gateway-5")
 def test_router_reboot_moves_nothing(pair):
     pair.network.is_router_up = False
     pair.assert_stays_active("n1", 8.0)
@@ -142,6 +147,7 @@ def test_active_continues_when_the_standby_dies_during_a_router_reboot(pair):
     pair.assert_writes_are_acknowledged()
 
 
+@proves("gateway-6")
 def test_service_returns_after_the_only_switch_reboots(pair):
     for node in pair.nodes:
         pair.set_cable(node)
@@ -151,6 +157,7 @@ def test_service_returns_after_the_only_switch_reboots(pair):
 
 
 # ---------------------------------------------------------------------- History 8: a guard without its store
+@proves("gateway-8")
 def test_guard_restart_does_not_interrupt_the_active(pair):
     for node in pair.nodes:
         pair.kill_guard(node)
@@ -277,6 +284,7 @@ def test_violation_is_reported_and_ends_with_one_holder(pair, violate):
 # ---------------------------------------------------------------------- History 13: filters
 @pytest.mark.parametrize("filtered", [{"n1"}, {"n2"}, {"n1", "n2"}])
 @pytest.mark.parametrize(("failed", "expected"), [("n1", None), ("n2", "n1")])
+@proves("gateway-9")
 def test_pair_without_echoes_behaves_as_under_safe(pair, filtered, failed, expected):
     pair.network.without_echoes |= filtered
     pair.wait_until_sole_owner("n1")

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import re
 import sys
-import time
-from collections import Counter
 
 import pytest
 
@@ -16,6 +13,7 @@ from hasys.lab.switch import port_name
 from hasys.model.compat import NO_MULTICAST
 from hasys.model.farm_names import multicast_mac
 from tests.proofs import proves
+from tests.support.lab.farm_service import SERVER_SCRIPT, wait_served_by
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.messages import pattern
 
@@ -23,45 +21,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.deep, proves("S1a")]
 
 VIP = "10.77.0.100"
 NODES = ("n1", "n2", "n3")
-SERVER_SCRIPT = f"""
-import os, socketserver
-class Answer(socketserver.BaseRequestHandler):
-    def handle(self):
-        self.request.sendall(os.environ["HASYS_NODE"].encode())
-class Server(socketserver.ThreadingTCPServer):
-    allow_reuse_address = True
-Server(("{VIP}", 8080), Answer).serve_forever()
-"""
-CLIENTS_SCRIPT = f"""
-import json, socket
-found = []
-for _ in range(40):
-    try:
-        with socket.create_connection(("{VIP}", 8080), timeout=0.3) as s:
-            found.append(s.recv(16).decode())
-    except OSError as e:
-        found.append("")
-print(json.dumps(found))
-"""
 FARM_MANIFEST = """---
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: web}
 spec: {mode: Farm, nodes: [{name: n1}, {name: n2}, {name: n3}]}
 """
-
-
-def count_answers(lab: Lab) -> Counter[str]:
-    """Make 40 connections in sequence, and count the answers by node."""
-    return Counter(json.loads(lab.client.run(sys.executable, "-c", CLIENTS_SCRIPT)))
-
-
-def wait_served_by(lab: Lab, names: set[str], timeout: float) -> float:
-    """Wait until every client is answered and exactly these nodes answer, and return the elapsed seconds."""
-    started_at = time.monotonic()
-    while set(counts := count_answers(lab)) != names:
-        assert time.monotonic() < started_at + timeout, f"{counts} in place of {names}"
-    return time.monotonic() - started_at
 
 
 def set_multicast_flooding(lab: Lab, node: str, state: str) -> None:

@@ -42,6 +42,7 @@ class Router:
             self.power_on()
         self.machine.cable(plugged=True)
         self.machine.run("nft", "flush", "ruleset")
+        self.machine.run("ip", "neigh", "flush", "dev", "eth0")
         self.set_mac(self.machine.mac())
         self._enable_forwarding()
 

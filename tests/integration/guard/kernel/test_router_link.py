@@ -20,6 +20,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import in_netns, until
 from hasys.lease.gateway_wire import MAGIC, NO_ROUTER, Echo, GatewayCodec
 from hasys.linux.router_frames import ETH_P_IP, build_udp_packet
+from tests.proofs import proves
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Lab
 from tests.support.lab.router import LAND_FILTER, ROUTER, Router, set_sysctl
@@ -149,6 +150,7 @@ def test_direct_heartbeats_arrive_and_other_datagrams_do_not(net: Network) -> No
     assert len(net.n1.received) == 2
 
 
+@proves("gateway-4")
 def test_host_firewall_drops_nothing(rebuilt: Network) -> None:
     chains = [f"chain {hook} {{ type filter hook {hook} priority 0; policy drop; }}" for hook in ("input", "output")]
     rebuilt.n1.machine.run("nft", "-f", "-", feed="table inet firewall {\n" + "\n".join(chains) + "\n}\n")
@@ -228,3 +230,14 @@ def test_link_follows_its_address_to_another_interface(rebuilt: Network) -> None
         rebuilt.pass_heartbeat()
         assert (n1.link.interface, n1.received.count(echo)) == ("br0", 1)
         n1.ip("link del br0")
+
+
+def test_arp_request_carries_current_mac_of_interface(rebuilt: Network) -> None:
+    """A bond can change its MAC address when it fails over. A stale one would divert the node's whole traffic."""
+    rebuilt.n1.wait_echo()
+    rebuilt.pass_heartbeat()
+    rebuilt.n1.ip("link set eth0 address 02:00:00:00:00:77")
+    rebuilt.router.machine.run("ip", "neigh", "flush", "dev", "eth0")
+    rebuilt.n1.maintain()
+    entry = until(lambda: rebuilt.router.machine.run("ip", "neigh", "show", "10.77.0.1"), 10, "an ARP entry")
+    assert "02:00:00:00:00:77" in entry
