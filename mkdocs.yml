@@ -65,6 +65,7 @@ nav:
           - guides/install.md
           - guides/members.md
           - guides/two-nodes.md
+          - guides/gateway.md
           - guides/two-nodes-replace.md
           - guides/failure-detection.md
           - guides/fencing.md
