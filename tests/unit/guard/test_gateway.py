@@ -25,7 +25,7 @@ ROUTER = bytes.fromhex("020000000001")
 class Pair(GuardHarness):
     """The guard of n1, which runs ``web`` and ``db``. The peer answers every heartbeat and wants only ``web``."""
 
-    router_mac, problem = ROUTER, ""
+    router_mac, problem, forwarded_heartbeats, is_forwarding = ROUTER, "", 0, True
 
     def __init__(self):
         self.records_file = FakeFileWriter()
@@ -65,6 +65,7 @@ class Pair(GuardHarness):
 
     def send_to_peer(self, payload):
         if self.is_peer_up:
+            self.forwarded_heartbeats += self.is_forwarding
             nonce, seq = GatewayCodec("demo", "n2", "n1", KEY).decode(payload).nonce, next(self._peer_seqs)
             groups = {group_key(group): state for group, state in self.peer_groups.items()}
             answer = Heartbeat(1, seq, seq, nonce, nonce, TIMING.ttl, ROUTER, True, True, groups)
@@ -174,3 +175,15 @@ def test_damaged_or_reflected_datagram_is_refused():
     for codec, data in [*((peer, data) for data in flipped + truncated), (own, datagram)]:
         with pytest.raises(DatagramRefused):
             codec.decode(data)
+
+
+def test_router_that_filters_heartbeats_gets_no_echoes_until_it_forwards_again(pair):
+    pair.is_forwarding = False
+    pair.advance_without_leader(4 * TIMING.ttl)
+    status = pair.gateway.to_json()
+    assert (status["offered"], status["echoes"]) == ([], False)
+    assert "does not forward the heartbeats of n2" in status["problem"]
+    pair.is_forwarding = True
+    pair.advance_without_leader(2 * TIMING.ttl)
+    status = pair.gateway.to_json()
+    assert (status["offered"], status["problem"]) == (["web"], "")
