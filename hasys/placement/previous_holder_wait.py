@@ -14,6 +14,8 @@ from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline
 
 RELEASE_GRACE_SECONDS = 2.0
 """The time that a node may take to release a group before the status reports what blocks it."""
+GUARD_START_SECONDS = 10.0
+"""The time that a booting node's guard may start after its store, which already restores the quorum of two nodes."""
 
 
 def adopt_override(builder: DecisionBuilder, name: str) -> bool:
@@ -76,7 +78,7 @@ def _block_on_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride
                     node=node,
                 )
             )
-        if node and not has_override:
+        if node and not has_override and not _may_guard_be_starting(builder):
             return Phase.BLOCKED, (
                 msg(
                     "placement.lost_holder",
@@ -86,6 +88,12 @@ def _block_on_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride
                 )
             )
     return None
+
+
+def _may_guard_be_starting(builder: DecisionBuilder) -> bool:
+    """Return whether the leader is so new that the node from which a group was taken over may still be booting."""
+    view = builder.view
+    return view.two_node_takeover and not builder.check_deadline_or_schedule(view.leader_since + GUARD_START_SECONDS)
 
 
 def block_until_fence_confirmed(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:

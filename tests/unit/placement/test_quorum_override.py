@@ -122,3 +122,14 @@ def test_unreachable_node_with_possible_override_is_named_as_blocker() -> None:
     assert has_message(record.reason, "placement.lost_override_holder", node="n2")
     confirmed = replace(view, nodes={**view.nodes, "n2": with_changes(unreachable, fence_confirmed=True)})
     assert all(record.phase is not Phase.BLOCKED for record in decide(confirmed, NOW).groups.values())
+
+
+@pytest.mark.parametrize(("leader_age", "is_blocked"), [(3.0, False), (30.0, True)])
+def test_takeover_is_not_reported_as_blocked_while_the_former_active_boots(leader_age: float, is_blocked: bool) -> None:
+    """A booting node's store can restore the quorum before its guard has started."""
+    view = make_view({}, Assignment("n1", 3).adopt_override("n2", 7, "takeover"), since=NOW - leader_age)
+    web = view.groups["web"]
+    web = replace(web, resources=(IP,), seen=replace(web.seen, may_hold=frozenset({"n1", "n2"})))
+    nodes = {**view.nodes, "n1": make_node("n1", NOW - 60.0)}
+    view = replace(view, nodes=nodes, groups={"web": web}, uses_tokens=True, two_node_takeover=True)
+    assert ("GroupBlocked" in [event.reason for event in decide(view, NOW).events]) is is_blocked
