@@ -95,6 +95,7 @@ class Gateway:
         self._forwarded_count, self._forwarded_at = 0, loop.now()
         self._is_filtered = False
         """Whether the router returns echoes but does not forward the peer's heartbeats, which violates assumption G."""
+        self._unarmed_since: dict[str, float] = {}
         self._last_datagram, self._write_error = b"", ""
 
     def start(self) -> None:
@@ -149,7 +150,7 @@ class Gateway:
         if lease.peer is None or now - self._echoes_seen_at < PROBLEM_DELAY_TTLS * lease.ttl:
             if now - self._peer_echoes_seen_at > PROBLEM_DELAY_TTLS * lease.ttl:
                 return msg("gateway.peer_without_echoes", "{node} receives no echoes from the router", node=peer)
-            return self._capacity_problem()
+            return self._capacity_problem() or self._arming_problem(now)
         if lease.peer.router not in (lease.router, NO_ROUTER):
             return msg(
                 "gateway.other_router",
@@ -167,6 +168,17 @@ class Gateway:
         if len({*self.rights.holder.retained_groups(), *self.rights.standbys}) <= MAX_GROUPS:
             return ""
         return msg("gateway.too_many_groups", "policy gateway supports at most {count} groups", count=MAX_GROUPS)
+
+    def _arming_problem(self, now: float) -> str:
+        overdue = [g for g, since in self._unarmed_since.items() if now - since > SILENCE_TTLS * self.rights.lease.ttl]
+        if not overdue:
+            return ""
+        return msg(
+            "gateway.not_offered",
+            "{node} has not allowed this node to take over {groups}",
+            node=self.rights.peer_name,
+            groups=", ".join(sorted(overdue)),
+        )
 
     def _is_peer_lost(self, now: float) -> bool:
         lease = self.rights.lease
@@ -193,6 +205,7 @@ class Gateway:
         rights, link, codec, now = self.rights, self._deps.link, self._deps.codec, self._loop.now()
         self._timer = None
         self._observe_router(now)
+        self._observe_arming(now)
         link.maintain(now, may_change_router=now - self._echoes_seen_at > SILENCE_TTLS * rights.lease.ttl)
         rights.lease.router = link.router_mac
         effects = rights.update(now)
@@ -203,6 +216,13 @@ class Gateway:
             link.send_to_self(codec.encode_echo(echo, len(datagram)))
         self._sockets.send([rights.peer_name], datagram, now)
         self._finish_step(effects)
+
+    def _observe_arming(self, now: float) -> None:
+        """Record since when each Standby group has waited for its offer although echoes return on both nodes."""
+        rights, peer = self.rights, self.rights.lease.peer
+        is_working = peer is not None and peer.has_echoes and rights.lease.has_echoes(now)
+        waiting = rights.standbys.keys() - rights.armed_groups() - rights.holder.retained_groups().keys()
+        self._unarmed_since = {group: self._unarmed_since.get(group, now) for group in waiting if is_working}
 
     def _observe_router(self, now: float) -> None:
         """Record when each node last had echoes, and whether the router filters the peer's heartbeats.

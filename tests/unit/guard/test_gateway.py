@@ -9,7 +9,7 @@ import pytest
 
 from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.gateway import GatewayDependencies, load_records
-from hasys.guard.protocol import Plan
+from hasys.guard.protocol import Plan, StandbyGroup
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.gateway_lease import SILENCE_TTLS, PairLease
 from hasys.lease.gateway_rights import GatewayRights
@@ -187,3 +187,15 @@ def test_router_that_filters_heartbeats_gets_no_echoes_until_it_forwards_again(p
     pair.advance_without_leader(2 * TIMING.ttl)
     status = pair.gateway.to_json()
     assert (status["offered"], status["problem"]) == (["web"], "")
+
+
+def test_standby_reports_a_group_that_the_active_does_not_offer(pair):
+    pair.guard.takeover.standbys = {"mail": StandbyGroup(5)}
+    pair.peer_groups["mail"] = GroupState.RETAINED | GroupState.RECORD | GroupState.RUNNING
+    pair.advance(TIMING.ttl, web=(1, 1), db=(1, 1))
+    assert not pair.guard.health().message
+    pair.advance(SILENCE_TTLS * TIMING.ttl, web=(1, 1), db=(1, 1))
+    assert "n2 has not allowed this node to take over mail" in pair.guard.health().message
+    pair.peer_groups["mail"] = GroupState.RETAINED | GroupState.OFFERED | GroupState.RUNNING
+    pair.advance(TIMING.ttl, web=(1, 1), db=(1, 1))
+    assert not pair.guard.health().message
