@@ -25,7 +25,7 @@ from typing import Any, TypeAlias
 
 from hasys.config import NodeConfig
 from hasys.config.arbiter import DISK
-from hasys.guard.event_loop import EventLoop
+from hasys.guard.event_loop import EventLoop, Timer
 from hasys.guard.worker_thread import WorkerThread
 from hasys.lease.arbiter_locks import ROUNDS_PER_LIFETIME, ArbiterLocks
 from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
@@ -306,6 +306,10 @@ class Arbiter:
         self.error = ""
         """Why the arbiter is unusable, or "" if it works."""
         self._round_started = 0.0
+        self._next_round: Timer | None = None
+        """The timer of the next round, or None while a round is in progress."""
+        self._is_round_urgent = False
+        self._peer_unseen_since: float | None = None
 
     def start(self) -> None:
         self._start_round()
@@ -329,6 +333,8 @@ class Arbiter:
 
         Raise ``Refused`` if the flag is not on the disk yet and the arbiter is unusable.
         """
+        if standalone != self.locks.claim_table.is_standalone(group):
+            self._hasten_next_round()  # Clients wait for a set flag, and the peer's takeover for a cleared one.
         published = self.locks.claim_table.set_standalone(group, standalone)
         if self.error and not published:
             raise Refused(self.error)
@@ -338,6 +344,16 @@ class Arbiter:
     def _round_interval(self) -> float:
         return self.locks.claim_table.lifetime / ROUNDS_PER_LIFETIME
 
+    def _hasten_next_round(self) -> None:
+        self._is_round_urgent = True
+        if self._next_round is not None:
+            self._next_round.cancel()
+            self._schedule_round()
+
+    def _schedule_round(self) -> None:
+        pause = 0.0 if self._is_round_urgent else self._round_interval
+        self._next_round = self._loop.call_at(max(self._loop.now(), self._round_started + pause), self._start_round)
+
     def _report_overdue_round(self) -> None:
         """Report a write and read of the arbiter disk (a round) that does not finish.
 
@@ -345,7 +361,7 @@ class Arbiter:
         """
         now = self._loop.now()
         if now - self._round_started > self.locks.claim_table.lifetime:
-            self.error = msg("arbiter_disk.not_responding", "arbiter: disk is not responding")
+            self.error = msg("arbiter_disk.not_responding", "arbiter: the storage is not responding")
         self._loop.call_at(now + self._round_interval, self._report_overdue_round)
 
     def _on_round_done(self, result: DiskRound | Refused) -> None:
@@ -354,8 +370,23 @@ class Arbiter:
         else:
             self.error = ""
             self._on_effects(self.locks.on_round(result, self._loop.now()))
-        self._loop.call_at(max(self._loop.now(), self._round_started + self._round_interval), self._start_round)
+            self._track_peer_visibility(self._loop.now())
+        self._schedule_round()
+
+    def _track_peer_visibility(self, now: float) -> None:
+        if self.locks.up_to_date or not self.locks.holder.lease_status(now)[0]:
+            self._peer_unseen_since = None
+        elif self._peer_unseen_since is None:
+            self._peer_unseen_since = now
+
+    @property
+    def problem(self) -> str:
+        """Why this node could not take a group over with this arbiter, or "". The status shows it."""
+        since = self._peer_unseen_since
+        if self.error or since is None or self._loop.now() - since < self.locks.claim_table.lifetime:
+            return self.error
+        return msg("arbiter_disk.peer_not_seen", "arbiter: the other node's writes have not appeared there")
 
     def _start_round(self) -> None:
-        self._round_started = self._loop.now()
+        self._round_started, self._next_round, self._is_round_urgent = self._loop.now(), None, False
         self._worker.submit(self.locks.next_claims_to_write(self._round_started), self._on_round_done)

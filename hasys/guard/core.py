@@ -208,16 +208,14 @@ class Guard:
             "; ", filter(None, (*self.state.problems.values(), self.deps.watchdog.hold_refusal_reason, *stuck))
         )
         agent_responsive = self.agent_connected and self.now() - self.agent_seen_at < self.deps.agent_grace / 2
-        tiebreaker = self.arbiter or self.gateway
+        policy_problem = self.arbiter.problem if self.arbiter else self.gateway.error if self.gateway else ""
         return GuardHealth(
             armed=not message,
             watchdog=self.deps.watchdog.name,
             lag=self.deps.loop.lag.max_recent_lag,
             agent_connected=self.networks is not None and agent_responsive,
             version=self.deps.version,
-            message=join_texts(
-                "; ", filter(None, [message, tiebreaker.error if tiebreaker else "", self._node_problem])
-            ),
+            message=join_texts("; ", filter(None, [message, policy_problem, self._node_problem])),
             networks=self.networks or (),
             disk_failed=self._node_problem.startswith(DISK_FAILURE_PREFIX)
             and self.persistent_state.level >= cluster_level.DISK_FAILED,

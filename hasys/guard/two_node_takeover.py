@@ -69,8 +69,15 @@ class TwoNodeTakeover:
             )
         elif locks is not None:
             locks.standbys = waits
+            locks.interrupted -= self.suppressed
+            if resumed := [group for group in locks.won_groups(now) if can_serve and group not in self.standbys]:
+                cause = msg("guard_takeover.arbiter_returned", "the arbiter is available again")
+                reason = msg(
+                    "guard_takeover.by_policy", "policy {policy}: {reason}", policy=holder.policy, reason=cause
+                )
+                return [(group, 0, reason) for group in resumed]
             groups, reason = (
-                locks.won_groups(now),
+                [group for group in locks.won_groups(now) if group in waits],
                 msg("guard_takeover.peer_stalled", "the other node stopped writing to the arbiter disk"),
             )
         else:

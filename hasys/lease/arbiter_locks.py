@@ -42,6 +42,10 @@ class ArbiterLocks:
         """When a lock was last lost. A grant from before that time says nothing about what the peer has done since."""
         self.standbys: Mapping[str, float] = {}
         """The groups that this node would take over, each with the seconds that it may outlive its lock on the peer."""
+        self.interrupted: set[str] = set()
+        """The groups that stopped here only because the storage was unavailable. They start again with their lock."""
+        self._running_by_lock: Mapping[str, float] = {}
+        """When the lock of each group that ran at the end of the last round expires."""
 
     def next_claims_to_write(self, now: float) -> ClaimBlock | None:
         """Return the lock claims to write to the arbiter disk before the next read, or None to only read."""
@@ -52,6 +56,7 @@ class ArbiterLocks:
     def on_round(self, disk_round: DiskRound, now: float) -> list[Effect]:
         """Process one write and read of the arbiter disk: give up groups whose lock was lost, and extend the rest."""
         effects = self.holder.expire(now)
+        self._note_interrupted_groups(now)
         before, owned = (
             self.claim_table.peer_changed_at,
             {group for group in self.claim_table.claims if self.claim_table.is_lock_held(group)},
@@ -65,6 +70,8 @@ class ArbiterLocks:
             )
         if lost:
             self.up_to_date, self._lost_at = False, now  # the peer has the lock
+        elif disk_round.peer is None:
+            self.up_to_date = False  # the peer may be using other storage
         elif self.claim_table.peer_changed_at != before != _DISTANT_PAST:
             self._on_peer_activity(now)
         extensions = {
@@ -73,7 +80,22 @@ class ArbiterLocks:
             if self.holder.is_extended_by(held.right, RenewalSource.LOCK)
             and self.claim_table.valid_until(group) > held.until > now + self.holder.fence_budget
         }
+        self._running_by_lock = {
+            group: self.claim_table.valid_until(group)
+            for group, held in self.holder.held_groups().items()
+            if self.holder.is_extended_by(held.right, RenewalSource.LOCK) and not is_instance(group)
+        }
         return effects + self.holder.extend(extensions)
+
+    def _note_interrupted_groups(self, now: float) -> None:
+        """Remember each group that has stopped because its lock expired while no leader answered.
+
+        Its epoch has been released, so its ownership token alone cannot start it again.
+        """
+        holder = self.holder
+        expired = {group for group, until in self._running_by_lock.items() if until - holder.fence_budget <= now}
+        idle = holder.tokens().keys() - holder.held_groups().keys() if not holder.lease_status(now)[0] else set()
+        self.interrupted = set(filter(self.claim_table.is_lock_held, (self.interrupted | expired) & idle))
 
     def _on_peer_activity(self, now: float) -> None:
         if self.holder.lease_status(now)[0]:
@@ -127,5 +149,6 @@ class ArbiterLocks:
         Pass them to :meth:`LeaseHolder.take_over`.
         """
         holder = self.holder
-        locked = [g for g in self.standbys if self.claim_table.valid_until(g) - holder.fence_budget > now]
+        candidates = sorted({*self.standbys, *self.interrupted})
+        locked = [g for g in candidates if self.claim_table.valid_until(g) - holder.fence_budget > now]
         return [group for group in locked if holder.is_isolated(now) and not holder.is_group_held_or_releasing(group)]

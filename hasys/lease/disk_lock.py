@@ -135,6 +135,10 @@ class ClaimTable:
             self._standalone_published.discard(group)
         return group in self._standalone_published or not standalone
 
+    def is_standalone(self, group: str) -> bool:
+        """Return whether the next block will carry the group's standalone flag."""
+        return group in self._standalone
+
     def is_peer_standalone(self, group: str) -> bool:
         """Return whether the peer has continued without this node's replica of the group."""
         return self.is_claimed_by_peer(group) and self.peer is not None and self.peer.claims[group].standalone

@@ -37,7 +37,7 @@ from hasys.model.timing import add_clock_drift_margin
 from tests.proofs import proves
 from tests.support.guard.fakes import TIMING, GuardHarness
 from tests.support.guard.token_harness import DeferredWriter
-from tests.support.messages import pattern
+from tests.support.messages import english, pattern
 
 SLOT = ArbiterSlot(Path("/nowhere"), "id-1", "n1", "n2")
 BLOCK = ClaimBlock("n1", 3, 7, 5.0, {"web": LockClaim(7, owned=True), "db": LockClaim(6)})
@@ -310,6 +310,38 @@ def test_group_stops_with_reason_when_leader_and_disk_are_lost(active: ArbiterHa
     active.run_for(LOCK_LIFETIME_SECONDS + 1.0, leader=False, peer=False)
     assert active.address_filter.held == {}
     assert active.guard.health().message == "arbiter: /dev/sdx: Input/output error"
+
+
+@proves("arbiter-9")
+@pytest.mark.parametrize("is_taken_over", [False, True])
+def test_lone_node_resumes_when_disk_returns_unless_peer_took_over(active: ArbiterHarness, is_taken_over: bool) -> None:
+    active.arbiter_disk.broken = True
+    active.run_for(3 * LOCK_LIFETIME_SECONDS, leader=False, peer=False)
+    active.guard.release("web", 5)
+    if is_taken_over:
+        active.arbiter_disk.blocks["n2"] = peer_block(99, web=LockClaim(50, owned=True))
+    active.arbiter_disk.broken = False
+    active.run_for(LOCK_LIFETIME_SECONDS, leader=False, peer=False)
+    active.arbiter_disk.blocks["n2"] = peer_block(100)
+    active.run_for(3 * LOCK_LIFETIME_SECONDS, leader=False, peer=False)
+    epochs = {group: override.epoch for group, override in active.guard.persistent_state.overrides.items()}
+    assert epochs == ({} if is_taken_over else {"web": 6})
+
+
+def test_changed_standalone_flag_is_written_without_waiting_for_next_round(active: ArbiterHarness) -> None:
+    assert active.guard.arbiter is not None
+    for standalone in (True, False):
+        active.guard.arbiter.set_standalone("web", standalone)
+        active.run_for(0.03, leader=True, peer=True, web=(5, 7))
+        assert active.arbiter_disk.blocks["n1"].claims["web"].standalone is standalone
+
+
+def test_no_takeover_after_storage_was_replaced_on_this_node_only(standby: ArbiterHarness) -> None:
+    del standby.arbiter_disk.blocks["n2"]
+    standby.run_for(2 * LOCK_LIFETIME_SECONDS, leader=True, peer=False)
+    assert standby.guard.health().message == english("arbiter_disk.peer_not_seen")
+    standby.run_for(6 * LOCK_LIFETIME_SECONDS, leader=False, peer=False)
+    assert not standby.guard.persistent_state.overrides
 
 
 @proves("arbiter-7")
