@@ -34,6 +34,8 @@ class Bucket:
         self._name = f"{slot.location.name}/{slot.entry_name}"
         self._scratch_key = f"{slot.entry_name}/{slot.node}.{user}"
         self._connection = S3Connection(slot.location, slot.directory, timeout)
+        self.strips_quotes = False
+        """Whether If-Match must have no quotes, as on some versions of Ceph. The test of the conditions sets this."""
         self.is_versioned = False
         """Whether a response has shown that the bucket retains every version of an object."""
 
@@ -62,15 +64,19 @@ class Bucket:
         return self._etag(self._connection.request("PUT", key, body, request.tag))
 
     def write_scratch(self, content: bytes) -> None:
-        etag = self._put_scratch(content, None)
+        etag = self._put_scratch(content)
         response = self._connection.request("GET", self._scratch_key)
         if response.status == HTTPStatus.NOT_FOUND or (self._etag(response), response.body) != (etag, content):
             raise Refused(stale_read_message(self._slot.location.name))
 
     def check_conditional_writes(self) -> None:
         """Raise ``Refused`` unless the server rejects every kind of write that could replace a newer record."""
-        stale = self._put_scratch(secrets.token_bytes(16), None)
-        current = self._put_scratch(secrets.token_bytes(16), stale)
+        stale = self._put_scratch(secrets.token_bytes(16))
+        response = self._connection.request("PUT", self._scratch_key, secrets.token_bytes(16), stale)
+        if response.status == HTTPStatus.PRECONDITION_FAILED:
+            self.strips_quotes, stale = True, stale.strip('"')
+            response = self._connection.request("PUT", self._scratch_key, secrets.token_bytes(16), stale)
+        current = self._etag(response)
         for etag, header in ((stale, "If-Match"), ("", "If-None-Match")):
             if self._is_accepted(self._connection.request("PUT", self._scratch_key, secrets.token_bytes(16), etag)):
                 raise Refused(
@@ -106,17 +112,17 @@ class Bucket:
             late.send_rest(late_body[-1:])
             return sum(self._is_accepted(connection.receive()) for connection in (late, self._connection))
 
-    def _put_scratch(self, content: bytes, etag: str | None) -> str:
-        return self._etag(self._connection.request("PUT", self._scratch_key, content, etag))
+    def _put_scratch(self, content: bytes) -> str:
+        return self._etag(self._connection.request("PUT", self._scratch_key, content))
 
     def _is_accepted(self, response: Response) -> bool:
         return response.status not in _REJECTIONS and bool(self._etag(response))
 
     def _etag(self, response: Response) -> str:
         """Return the ETag of a successful response. Raise ``Refused`` for any other response."""
-        if response.status == HTTPStatus.OK and response.etag:
+        if response.status == HTTPStatus.OK and response.etag.strip('"'):
             self.is_versioned |= response.is_versioned
-            return response.etag
+            return response.etag.strip('"') if self.strips_quotes else response.etag
         raise Refused(
             msg(
                 "arbiter_bucket.request_failed",
@@ -138,7 +144,7 @@ def _advice_for(response: Response) -> str:
             "arbiter_bucket.advice_credentials",
             "check the credentials, and that they allow GetObject, PutObject and ListBucket",
         )
-    if response.status in _REJECTIONS:
+    if response.status in _REJECTIONS or response.error_code == "NoSuchKey":
         return msg("arbiter_bucket.advice_conflict", "if this persists, check that nothing else writes to the objects")
     if response.status == HTTPStatus.NOT_IMPLEMENTED:
         return msg("arbiter_bucket.advice_unsupported", "use a server that supports conditional writes")

@@ -16,11 +16,11 @@ from hasys.guard.arbiter_bucket import Bucket
 from hasys.guard.arbiter_disk import block_from_json
 from hasys.guard.arbiter_share import Share
 from hasys.guard.arbiter_storage import Storage, StorageSlot, stale_read_message
-from hasys.guard.arbiter_worker import result_to_json
+from hasys.guard.arbiter_worker import RELEASE_REQUEST_FILE, RELEASED_FILE, result_to_json
 from hasys.lease.arbiter_records import Read, RecordRounds, Write
 from hasys.lease.disk_lock import ClaimBlock, DiskRound
 from hasys.linux import memory_lock
-from hasys.model.coded_messages import concat
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 
 _PR_SET_PDEATHSIG = 1
@@ -34,7 +34,8 @@ class StorageRoundRunner:
         self._slot, self._timeout = slot, timeout
         self._rounds = RecordRounds(slot.node, slot.peer, Bucket.areas if slot.location.kind == S3 else Share.areas)
         self._storage: Storage | None = None
-        self._is_bucket_checked = False
+        self._strips_quotes: bool | None = None
+        """The form of If-Match that the bucket requires, or None until the bucket has passed its test."""
 
     def __call__(self, block: ClaimBlock | None) -> DiskRound | Refused:
         try:
@@ -67,13 +68,25 @@ class StorageRoundRunner:
     def _open(self) -> Storage:
         if self._storage is None:
             self._storage = Bucket(self._slot, self._timeout) if self._slot.location.kind == S3 else Share(self._slot)
-        if isinstance(self._storage, Bucket) and not self._is_bucket_checked:
-            self._storage.check_conditional_writes()
-            self._is_bucket_checked = True
+        if isinstance(self._storage, Bucket):
+            if self._strips_quotes is None:
+                self._storage.check_conditional_writes()
+                self._strips_quotes = self._storage.strips_quotes
+            self._storage.strips_quotes = self._strips_quotes
         return self._storage
 
 
-def main(location: str, cluster: str, node: str, peer: str, directory: str, timeout: str) -> None:
+def _release_if_requested(runner: StorageRoundRunner, run_dir: Path) -> Refused | None:
+    """Close the storage and return an error if :func:`hasys.guard.arbiter_worker.release_share` has been called."""
+    if (run_dir / RELEASE_REQUEST_FILE).exists():
+        runner.close()
+        (run_dir / RELEASE_REQUEST_FILE).rename(run_dir / RELEASED_FILE)
+    if (run_dir / RELEASED_FILE).exists():
+        return Refused(msg("arbiter_worker.released", "the share was released because this machine is shutting down"))
+    return None
+
+
+def main(location: str, cluster: str, node: str, peer: str, directory: str, run_dir: str, timeout: str) -> None:
     """Answer each line of the standard input with the result of a round, until the guard exits."""
     # A process that is blocked in a share would not notice the end of its input, and would write again later.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
@@ -85,7 +98,8 @@ def main(location: str, cluster: str, node: str, peer: str, directory: str, time
     )
     for line in sys.stdin:
         fields = json.loads(line)
-        sys.stdout.write(json.dumps(result_to_json(run_round(fields and block_from_json(fields)))) + "\n")
+        result = _release_if_requested(run_round, Path(run_dir)) or run_round(fields and block_from_json(fields))
+        sys.stdout.write(json.dumps(result_to_json(result)) + "\n")
         sys.stdout.flush()
 
 

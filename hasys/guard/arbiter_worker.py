@@ -11,8 +11,10 @@ import json
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 from hasys.config import NodeConfig
@@ -28,6 +30,9 @@ from hasys.model.errors import Refused
 
 STUCK_SECONDS = 120.0
 """The time after which a child that does not answer is replaced, because the share may have been mounted again."""
+RELEASE_REQUEST_FILE, RELEASED_FILE = "arbiter.release", "arbiter.released"
+"""The files in the run directory that ask the child to close the storage until the next boot, and that confirm it."""
+_RELEASE_POLL_SECONDS = 0.05
 
 
 def start_worker(config: NodeConfig, loop: EventLoop, clock: Callable[[], float]) -> ArbiterWorker | None:
@@ -37,7 +42,7 @@ def start_worker(config: NodeConfig, loop: EventLoop, clock: Callable[[], float]
     if (disk := arbiter_disk.slot_from_config(config)) is not None:
         return arbiter_disk.start_worker(disk, loop, clock)
     slot = StorageSlot.from_config(config)
-    child = ChildRoundRunner(slot, request_timeout(config))
+    child = ChildRoundRunner(slot, config.run_dir, request_timeout(config))
     return WorkerThread("arbiter", loop, child, lambda error: Refused(concat(slot.location.name, ": ", repr(error))))
 
 
@@ -46,12 +51,25 @@ def request_timeout(config: NodeConfig) -> float:
     return LOCK_LIFETIME_TTLS * config.initial_cluster_timing().ttl / 2
 
 
+def release_share(run_dir: Path, timeout: float) -> None:
+    """Make the child close its file until the next boot, and wait up to ``timeout`` seconds until it has.
+
+    The guard stops after the network. With the file still open, a shutdown could not unmount the share in time, and
+    would then wait for a server that it can no longer reach.
+    """
+    deadline = time.monotonic() + timeout
+    with suppress(OSError):
+        (run_dir / RELEASE_REQUEST_FILE).touch()
+        while (run_dir / RELEASE_REQUEST_FILE).exists() and time.monotonic() < deadline:
+            time.sleep(_RELEASE_POLL_SECONDS)
+
+
 class ChildRoundRunner:
     """Has the child process perform one round per call, and starts that process when necessary. A call may block."""
 
-    def __init__(self, slot: StorageSlot, timeout: float) -> None:
+    def __init__(self, slot: StorageSlot, run_dir: Path, timeout: float) -> None:
         self._name = slot.location.name
-        arguments = (slot.location, slot.cluster, slot.node, slot.peer, slot.directory, timeout)
+        arguments = (slot.location, slot.cluster, slot.node, slot.peer, slot.directory, run_dir, timeout)
         self._command = [sys.executable, "-P", "-m", "hasys.guard.arbiter_process", *map(str, arguments)]
         self._child: tuple[subprocess.Popen[bytes], socket.socket] | None = None
 

@@ -92,7 +92,8 @@ class StaleReadDetector:
         if peer is None:
             return
         due = [self._expected.pop(version) for version in [*self._expected] if version + 2 <= peer.version]
-        if peer.version < self._peer_version or peer.seen < max(due, default=0):
+        # A late write can legitimately replace a version that has reached only its first area.
+        if peer.version < self._peer_version - 1 or peer.seen < max(due, default=0):
             self.on_stale_read()
         elif due and self.is_stale:
             self._checks_needed -= 1

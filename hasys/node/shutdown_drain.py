@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.config import NodeCommand, NodeConfig
+from hasys.config.arbiter import NFS, SMB
+from hasys.guard import arbiter_worker
 from hasys.guard import client as guard
 from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError, Unavailable
@@ -50,6 +52,8 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
                 message=_run_common_stop_command(config.common_stop),
             )
         )
+    if config.arbiter is not None and config.arbiter.kind in (NFS, SMB) and systemd.is_shutting_down():
+        arbiter_worker.release_share(config.run_dir, arbiter_worker.request_timeout(config))
 
 
 def _run_common_stop_command(stop_command: NodeCommand) -> str:

@@ -63,6 +63,12 @@ def is_active(unit: str) -> bool:
     return is_running() and not subprocess.run(["systemctl", "is-active", "--quiet", unit], check=False).returncode
 
 
+def is_shutting_down() -> bool:
+    """Return whether systemd is shutting this machine down."""
+    command = ["systemctl", "is-system-running"]
+    return is_running() and subprocess.run(command, capture_output=True, check=False).stdout.strip() == b"stopping"
+
+
 def restart(unit: str) -> None:
     """Restart a unit and return once it is ready. Raises ``Refused`` or ``TimedOut``."""
     _systemctl("restart", unit)

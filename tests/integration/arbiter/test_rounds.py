@@ -19,7 +19,7 @@ from hasys.guard.arbiter_disk import AREA_BYTES
 from hasys.guard.arbiter_process import StorageRoundRunner
 from hasys.guard.arbiter_share import FILE_BYTES, create_file
 from hasys.guard.arbiter_storage import StorageSlot
-from hasys.guard.arbiter_worker import ChildRoundRunner
+from hasys.guard.arbiter_worker import ChildRoundRunner, release_share
 from hasys.lab.shell import until
 from hasys.lease.arbiter_records import CHECKS_TO_RECOVER
 from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
@@ -164,6 +164,16 @@ def test_guard_refuses_bucket_that_ignores_if_match_and_writes_no_block(nodes: l
 
 
 @on("s3")
+def test_server_that_requires_unquoted_etags_is_usable_also_after_errors(nodes: list[Node], bucket: BucketMock) -> None:
+    bucket.rejects_quotes = True
+    nodes[0].run()
+    bucket.delays_next_put = True
+    assert error_codes(nodes[0].attempt())
+    assert nodes[0].run().own == nodes[0].block
+    assert bucket.execute_delayed_put() == 412
+
+
+@on("s3")
 def test_deleted_object_makes_the_node_drop_its_claims_and_write_again(nodes: list[Node], bucket: BucketMock) -> None:
     n1, n2 = nodes
     n1.run()
@@ -210,7 +220,7 @@ def test_doctor_checks_that_running_nodes_read_each_other(
 @on("s3")
 def test_child_process_is_replaced_and_passes_errors_with_their_codes(slot: StorageSlot, tmp_path: Path) -> None:
     block = ClaimBlock("n1", 1, 1, 5.0, CLAIMS)
-    with closing(ChildRoundRunner(slot, LIMIT_SECONDS)) as runner:
+    with closing(ChildRoundRunner(slot, tmp_path, LIMIT_SECONDS)) as runner:
         result = runner(block)
         assert isinstance(result, DiskRound)
         assert (result.written, result.own, result.peer) == (block, block, None)
@@ -220,6 +230,9 @@ def test_child_process_is_replaced_and_passes_errors_with_their_codes(slot: Stor
         assert error_codes(runner(block)) == ["arbiter_worker.child_lost"]
         (tmp_path / CREDENTIALS_FILE).unlink()
         assert error_codes(runner(block)) == ["arbiter_s3.credentials_unreadable"]
+        release_share(tmp_path, 0)
+        for _ in range(2):
+            assert error_codes(runner(block)) == ["arbiter_worker.released"]
 
 
 _PARENT_SCRIPT = """
@@ -229,7 +242,7 @@ from hasys.guard.arbiter_storage import StorageSlot
 from hasys.guard.arbiter_worker import ChildRoundRunner
 import hasys.guard.main
 assert "http.client" not in sys.modules
-runner = ChildRoundRunner(StorageSlot(parse_location("nfs:/"), "id", "n1", "n2", pathlib.Path("/")), 1)
+runner = ChildRoundRunner(StorageSlot(parse_location("nfs:/"), "id", "n1", "n2", pathlib.Path("/")), "/", 1)
 print(runner(None), flush=True)
 input()
 """

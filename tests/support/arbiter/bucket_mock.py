@@ -41,7 +41,7 @@ class BucketMock(ThreadingHTTPServer):
         """Whether a condition is evaluated when the headers arrive, and not when the object is replaced."""
         self.cached: dict[str, bytes] = {}
         """The objects that a GET returns instead of the stored ones."""
-        self.is_versioned = self.delays_next_put = False
+        self.is_versioned = self.rejects_quotes = self.delays_next_put = False
         self._delayed: list[tuple[str, bytes, dict[str, str]]] = []
 
     def use_tls(self, certificate: Path, key: Path) -> None:
@@ -52,6 +52,7 @@ class BucketMock(ThreadingHTTPServer):
 
     def is_satisfied(self, key: str, headers: dict[str, str]) -> bool:
         current = _etag(self.objects[key]) if key in self.objects else None
+        current = current.strip('"') if current and self.rejects_quotes else current
         conditions = {name: value for name, value in headers.items() if name != self.ignored_header}
         return conditions.get("if-match", current) == current and not ("if-none-match" in conditions and current)
 
