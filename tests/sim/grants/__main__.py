@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable
 
 from tests.sim.grants.arbiter import ArbiterSimulation
+from tests.sim.grants.arbiter_storage import BucketSimulation, StorageSimulation
 from tests.sim.grants.farms import FarmSimulation, TwoNodeFarmSimulation
 from tests.sim.grants.mutations import MUTATIONS
 from tests.sim.grants.simulation import FAULT_PROFILES, Components, LeaseSimulation
@@ -29,10 +30,12 @@ def main() -> int:
     parser.add_argument("--two-nodes", action="store_true", help="two voters that hold by tokens; alone")
     parser.add_argument("--farm", action="store_true", help="a farm beside a Mirror group; also with --two-nodes")
     parser.add_argument("--arbiter", action="store_true", help="two voters and a disk that decides; alone")
+    parser.add_argument("--storage", choices=("share", "bucket"), help="with --arbiter: use this instead of a disk")
     parser.add_argument("--replay", type=int, metavar="SEED", help="play one seed and tell its story")
     args = parser.parse_args()
     if args.arbiter:
-        return run(args, lambda seed, trace: ArbiterSimulation(seed, trace=trace))
+        arbiter = {"share": StorageSimulation, "bucket": BucketSimulation}.get(args.storage, ArbiterSimulation)
+        return run(args, lambda seed, trace: arbiter(seed, trace=trace))
     if args.farm:
         farm = TwoNodeFarmSimulation if args.two_nodes else FarmSimulation
         return run(args, lambda seed, trace: farm(seed, trace=trace))

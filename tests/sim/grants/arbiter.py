@@ -9,7 +9,7 @@ S1a must hold at every step, and every group must be served once the faults have
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -198,6 +198,7 @@ class ArbiterSimulation(TwoNodeSimulation):
 
     fault_profiles = ARBITER_PROFILES
     policy = "arbiter"
+    thread_class: Callable[[Any, Guard], ArbiterThread] = ArbiterThread
 
     def __init__(
         self, seed: int, components: Components | None = None, focus: str = "", *, trace: bool = False
@@ -225,7 +226,7 @@ class ArbiterSimulation(TwoNodeSimulation):
         super().start_guard(name, wiped=wiped)
         guard = self.machines[name].guard
         assert guard is not None
-        ArbiterThread(self, guard)
+        self.thread_class(self, guard)
 
     def send_keepalive(self, node: str, store: str, message: KeepAlive) -> None:
         if node not in self.unheard_guards:
