@@ -56,7 +56,15 @@ options:
       - Choosing that policy confirms its conditions. See C(hasys docs gateway).
     type: str
   arbiter:
-    description: The disk that both nodes write to, with O(policy=arbiter).
+    description:
+      - The storage that both nodes write to, with O(policy=arbiter). See C(hasys docs arbiter).
+      - It is a disk, a directory on a mounted share, or C(s3://BUCKET/PREFIX?endpoint=URL).
+    type: path
+  arbiter_credentials:
+    description: The file on this host with the credentials of the bucket.
+    type: path
+  arbiter_ca:
+    description: The file on this host with the CA certificate of the bucket's server.
     type: path
 attributes:
   check_mode:
@@ -109,6 +117,8 @@ def main() -> None:
             "policy": {"type": "str", "choices": ["safe", "gateway", "arbiter", "alone-allowed"]},
             "router": {"type": "str"},
             "arbiter": {"type": "path"},
+            "arbiter_credentials": {"type": "path"},
+            "arbiter_ca": {"type": "path"},
         },
         supports_check_mode=True,
     )
@@ -166,9 +176,9 @@ def _build_init_args(params: dict[str, Any]) -> list[str]:
         args += [_ROLE_OPTIONS[member["role"]], f"{member['name']}={','.join(member['addresses'])}"]
         if member["site"]:
             args += ["--site", f"{member['name']}={member['site']}"]
-    for option in ("policy", "router", "arbiter"):
+    for option in ("policy", "router", "arbiter", "arbiter_credentials", "arbiter_ca"):
         if params[option]:
-            args += [f"--{option}", params[option]]
+            args += [f"--{option.replace('_', '-')}", params[option]]
     return [*args, "--yes"] if params["policy"] == "gateway" else args
 
 

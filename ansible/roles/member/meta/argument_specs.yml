@@ -50,5 +50,11 @@ argument_specs:
         description: The IPv4 address of the router, with the policy C(gateway). The default is the default gateway.
         type: str
       hasys_arbiter:
-        description: The disk that both nodes write to, with the policy C(arbiter).
+        description: A disk, a directory on a mounted share, or C(s3://BUCKET?endpoint=URL), with the policy C(arbiter).
+        type: path
+      hasys_arbiter_credentials:
+        description: The file on the first host with the credentials of the bucket.
+        type: path
+      hasys_arbiter_ca:
+        description: The file on the first host with the CA certificate of the bucket's server.
         type: path

@@ -43,6 +43,8 @@
     policy: "{{ hasys_policy | default(omit) }}"
     router: "{{ hasys_router | default(omit) }}"
     arbiter: "{{ hasys_arbiter | default(omit) }}"
+    arbiter_credentials: "{{ hasys_arbiter_credentials | default(omit) }}"
+    arbiter_ca: "{{ hasys_arbiter_ca | default(omit) }}"
   delegate_to: "{{ hasys_first }}"
   run_once: true
 
