@@ -54,7 +54,7 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target SIDES=1 fast sources
 	@$(MAKE) --no-print-directory --keep-going lab browser overload
 
-SUITES := deep long matrix-etcd databases shares monitoring modules sdk ansible install-test manual vm-test \
+SUITES := deep long matrix-etcd databases shares arbiter monitoring modules sdk ansible install-test manual vm-test \
 	lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
 	sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
 # The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
@@ -187,6 +187,10 @@ modules: $(STAMP)  ## suite: install modules with the real programs, then kill, 
 
 GUESTS := qemu-system-x86 mmdebstrap flex bison bc xz-utils
 
+arbiter: $(STAMP)  ## suite: the arbiter on real NFS, SMB and S3 servers, in guests (root, QEMU, long); ARGS="-k nfs"
+	@sh tools/debian.sh $(GUESTS) samba smbclient
+	@$(BIN)/pytest -q -s tests/e2e/arbiter $(ARGS)
+
 modules-drbd: $(STAMP)  ## suite: the same faults for modules with their data on DRBD, in guests (root, QEMU, long); TIMES=5 ARGS="-k mariadb"
 	@sh tools/debian.sh $(GUESTS) $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
 	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/vm/test_modules.py $(ARGS)
@@ -212,7 +216,7 @@ postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL repl
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
-OWN_TARGET := $(addprefix tests/e2e/,ansible browser databases install manual modules monitoring sdk shares vm)
+OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter browser databases install manual modules monitoring sdk shares vm)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)

@@ -66,6 +66,7 @@ nav:
           - guides/members.md
           - guides/two-nodes.md
           - guides/gateway.md
+          - guides/arbiter.md
           - guides/two-nodes-replace.md
           - guides/failure-detection.md
           - guides/fencing.md
@@ -196,6 +197,7 @@ nav:
           - development/decisions/0010-shared-disk-release.md
           - development/decisions/0011-alone-allowed-policy.md
           - development/decisions/0012-arbiter-policy.md
+          - development/decisions/0047-arbiter-on-shares-and-buckets.md
           - development/decisions/0013-one-systemd-unit-per-process.md
           - development/decisions/0014-failover-gates-and-limits.md
           - development/decisions/0015-watchdog-and-fence-agents.md

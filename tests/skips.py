@@ -12,6 +12,7 @@ from fnmatch import fnmatchcase
 import pytest
 
 ALLOWED_SKIPS = {
+    "tests/e2e/arbiter/test_real_servers.py::test_s3": "It needs SeaweedFS, which Debian does not package.",
     "tests/e2e/browser/test_manual.py::*": "It writes the manual's screenshots, which only 'make pictures' requests.",
     "tests/e2e/etcd/test_etcd_separate_network.py::*two members-silently?": (
         "Two members cannot tell which of them is cut off."

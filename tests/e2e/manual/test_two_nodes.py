@@ -60,7 +60,7 @@ def test_safe_policy(servers: Servers, page: Reader) -> None:
     assert servers.get(WEB) == "Hello from n1"
 
 
-@pytest.mark.page("guides/two-nodes.md", "Use an arbiter disk")
+@pytest.mark.page("guides/arbiter.md", "Use a shared disk")
 def test_arbiter_policy(disk: ArbiterDisk, servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", shared_devices=disk.device)
     for name, address in (("n1", "198.51.100.11"), ("n2", "198.51.100.12")):

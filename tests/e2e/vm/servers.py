@@ -21,6 +21,7 @@ from hasys.lab.shell import LabError, enter_netns, run
 from hasys.lab.switch import NETWORKS, port_name
 from tests.e2e.vm.guests import BOOT_TIMEOUT, IMAGE_DIR, NODES, accelerator, build_image, create_guest, restore_netns
 from tests.e2e.vm.systemd_guests import INIT_PROGRAM, install_systemd_init
+from tests.e2e.vm.vmlab import qemu
 
 STATE_DISK_BYTES = 1 << 30
 """The size of the disk that holds the persistent state of a server. Little of it is written."""
@@ -88,6 +89,9 @@ class GuestMachine:
     @property
     def on(self) -> bool:
         return self._guest.proc is not None and self._guest.proc.poll() is None
+
+    def mac(self, network: int = 0) -> str:
+        return qemu.mac(self.name, network)
 
     def power_on(self) -> None:
         """Boot the guest, and wait until systemd has started all units."""
