@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Iterator
 
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.api.schema.max_supported_cluster_level import highest_common_level
@@ -12,21 +13,55 @@ from hasys.v1 import objects_pb2 as pb
 _MEMBER_KINDS = frozenset(MEMBER_KINDS)
 
 
+class EventList:
+    """The stored events by name, from oldest to newest.
+
+    A parsed event takes about six times as much memory as an encoded one. With ``packed``, events are therefore stored
+    encoded, and every read parses them again.
+    """
+
+    def __init__(self, *, packed: bool = False) -> None:
+        self._packed = packed
+        # Each new event evicts the oldest, and a dict would scan all deleted slots to find it.
+        self._events: OrderedDict[str, pb.Object | bytes] = OrderedDict()
+
+    def __len__(self) -> int:
+        return len(self._events)
+
+    def __iter__(self) -> Iterator[pb.Object]:
+        """Iterate over the events as of this call. Later changes do not affect the iterator."""
+        return map(_unpack, list(self._events.values()))
+
+    def get(self, name: str) -> pb.Object | None:
+        stored = self._events.get(name)
+        return None if stored is None else _unpack(stored)
+
+    def oldest_name(self) -> str:
+        return next(iter(self._events))
+
+    def put(self, name: str, event: pb.Object) -> None:
+        self._events[name] = event.SerializeToString() if self._packed else event
+
+    def pop(self, name: str) -> pb.Object:
+        return _unpack(self._events.pop(name))
+
+
+def _unpack(stored: pb.Object | bytes) -> pb.Object:
+    return pb.Object.FromString(stored) if isinstance(stored, bytes) else stored
+
+
 class ObjectIndex:
     """The stored objects, indexed by reference, kind, group and claimed address. Insertion order is preserved."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, pack_events: bool = False) -> None:
         self.objects: dict[Ref, pb.Object] = {}
+        """All objects except the events."""
+        self.events = EventList(packed=pack_events)
         self.total_bytes = 0
         """The encoded size of all objects, including events and operations."""
         self.level = highest_common_level(())
         """The cluster level from the Cluster object, or this member's own level until that object exists."""
-        self._by_kind: dict[str, dict[Ref, pb.Object]] = {"Event": OrderedDict()}
-        """The objects by kind.
-
-        Events use an ``OrderedDict``: each new event evicts the oldest, and a dict would scan all deleted slots to find
-        it.
-        """
+        self._by_kind: dict[str, dict[Ref, pb.Object]] = {}
         self._sizes: dict[Ref, int] = {}
         """The encoded size of each object, cached because asking a message for its size encodes it."""
         self._by_group: dict[str, dict[Ref, pb.Object]] = {}
@@ -34,6 +69,11 @@ class ObjectIndex:
 
     def _update_cluster_level(self) -> None:
         self.level = highest_common_level(obj.cluster.status.level for obj in self.by_kind("Cluster").values())
+
+    def get(self, ref: Ref) -> pb.Object | None:
+        if ref.kind == "Event":
+            return None if ref.group else self.events.get(ref.name)
+        return self.objects.get(ref)
 
     def by_kind(self, kind: str) -> dict[Ref, pb.Object]:
         return self._by_kind.get(kind, {})
@@ -52,6 +92,11 @@ class ObjectIndex:
         return tuple(self._by_address.get(strip_prefix_length(address), ()))
 
     def put(self, ref: Ref, obj: pb.Object) -> None:
+        if ref.kind == "Event":
+            old = self.events.get(ref.name)
+            self.total_bytes += obj.ByteSize() - (0 if old is None else old.ByteSize())
+            self.events.put(ref.name, obj)
+            return
         if ref.kind == "VirtualIP" and ref not in self.objects:
             self._by_address.setdefault(strip_prefix_length(obj.virtual_ip.spec.address), {})[ref] = None
         size = obj.ByteSize()
@@ -65,6 +110,10 @@ class ObjectIndex:
 
     def remove(self, ref: Ref) -> pb.Object:
         """Remove an object and return it. Raises ``KeyError`` if it does not exist."""
+        if ref.kind == "Event":
+            old = self.events.pop(ref.name)
+            self.total_bytes -= old.ByteSize()
+            return old
         old = self.objects.pop(ref)
         self.total_bytes -= self._sizes.pop(ref)
         del self._by_kind[ref.kind][ref]

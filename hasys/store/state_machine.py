@@ -50,9 +50,11 @@ ChangeListener = Callable[[int, Sequence[ObjectChange]], None]
 class ClusterStateMachine:
     """Implements ``hasys.store.interfaces.StateMachine``, and serves reads for the API server and the controllers."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, pack_events: bool = False) -> None:
+        """``pack_events`` saves memory, and makes listing the events slower. It does not affect the state."""
         self._index = 0
-        self._store = ObjectIndex()
+        self._pack_events = pack_events
+        self._store = ObjectIndex(pack_events=pack_events)
         self._event_serial = 0
         self._min_epoch = 0
         self._finished: OrderedDict[Ref, None] = OrderedDict()
@@ -71,7 +73,7 @@ class ClusterStateMachine:
 
     def get(self, ref: Ref) -> pb.Object | None:
         """Return the object, or None if it does not exist. The caller must not modify it."""
-        return self._store.objects.get(ref)
+        return self._store.get(ref)
 
     def list(self, kind: str = "", group: str = "", limit: int = 0) -> list[pb.Object]:
         """Return the objects of a kind that concern a group. An empty ``kind`` or ``group`` matches all.
@@ -80,11 +82,8 @@ class ClusterStateMachine:
         both, and selects the newest events.
         """
         store = self._store
-        if kind in ("", "Event"):
-            events: Iterable[pb.Object] = store.by_kind("Event").values()
-        else:
-            events = ()
-        refs = sorted(ref for ref in store.candidate_refs_for_listing(kind, group) if ref.kind != "Event")
+        events: Iterable[pb.Object] = store.events if kind in ("", "Event") else ()
+        refs = sorted(store.candidate_refs_for_listing(kind, group))
         objects = [store.objects[ref] for ref in refs]
         if group:
             objects = [obj for obj in objects if group_of(obj) == group]
@@ -96,7 +95,17 @@ class ClusterStateMachine:
         return objects + recent
 
     def count(self, kind: str) -> int:
-        return len(self._store.by_kind(kind))
+        return len(self._store.events if kind == "Event" else self._store.by_kind(kind))
+
+    @property
+    def total_bytes(self) -> int:
+        """The encoded size of all objects, including events and operations."""
+        return self._store.total_bytes
+
+    @property
+    def object_count(self) -> int:
+        """The number of objects, not counting events."""
+        return len(self._store.objects)
 
     def group(self, name: str) -> pb.Group | None:
         obj = self._store.objects.get(Ref("Group", "", name))
@@ -190,7 +199,7 @@ class ClusterStateMachine:
 
     def _commit_staged_object(self, ref: Ref, new: pb.Object | None, index: int) -> ObjectChange | None:
         """Store or remove one staged object. Return the change, or None if nothing changed."""
-        old = self._store.objects.get(ref)
+        old = self._store.get(ref)
         if new is None:
             return self._remove_object(ref, index) if old is not None else None
         if new is old:
@@ -215,9 +224,9 @@ class ClusterStateMachine:
             yield self._remove_object(next(iter(self._finished)), index)
 
     def _evict_events(self) -> None:
-        events = self._store.by_kind("Event")
+        events = self._store.events
         while len(events) > MAX_EVENTS:
-            self._store.remove(next(iter(events)))
+            self._store.remove(Ref("Event", "", events.oldest_name()))
 
     def snapshot(self) -> bytes:
         """Return the encoded state. Equal states produce equal bytes."""
@@ -230,7 +239,7 @@ class ClusterStateMachine:
         copy of the object table is sufficient.
         """
         head = store_pb2.Snapshot(index=self._index, event_serial=self._event_serial, epoch_floor=self._min_epoch)
-        events = list(self._store.by_kind("Event").values())
+        events = iter(self._store.events)
         return _encode_snapshot_parts(head, dict(self._store.objects), events, list(self._outcomes.items()))
 
     def restore(self, index: int, data: bytes) -> None:
@@ -246,7 +255,7 @@ class ClusterStateMachine:
                     output=e,
                 )
             ) from None
-        store = ObjectIndex()
+        store = ObjectIndex(pack_events=self._pack_events)
         finished = []
         for obj in snapshot.objects:
             detached = copy_object(obj)  # a submessage would keep the whole snapshot in memory
@@ -270,7 +279,7 @@ class ClusterStateMachine:
 def _encode_snapshot_parts(
     head: store_pb2.Snapshot,
     objects: Mapping[Ref, pb.Object],
-    events: Sequence[pb.Object],
+    events: Iterable[pb.Object],
     outcomes: Sequence[CachedOutcome],
 ) -> Iterator[bytes]:
     """Yield the snapshot as a sequence of ``Snapshot`` messages, which protobuf parses as one when concatenated."""
@@ -278,8 +287,7 @@ def _encode_snapshot_parts(
     refs = iter(objects)
     while batch := list(islice(refs, 10 * SNAPSHOT_PART_OBJECTS)):
         for ref in batch:
-            if ref.kind != "Event":  # events are ordered by age instead
-                tables[ref.kind, ref.group].append(ref)
+            tables[ref.kind, ref.group].append(ref)
         if len(batch) == 10 * SNAPSHOT_PART_OBJECTS:
             yield b""
     ordered = (ref for table in sorted(tables) for ref in sorted(tables[table]))

@@ -102,7 +102,7 @@ class Transaction:
     def _get_staged_or_stored(self, ref: Ref) -> pb.Object | None:
         if ref in self.staged:
             return self.staged[ref]
-        return self._store.objects.get(ref)
+        return self._store.get(ref)
 
     def _group(self, name: str) -> pb.Group | None:
         obj = self._get_staged_or_stored(Ref("Group", "", name))

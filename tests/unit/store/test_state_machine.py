@@ -10,7 +10,7 @@ from hasys.store import transaction
 from hasys.store.state_machine import MAX_CACHED_OUTCOMES, ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
-from hasys.v1.store_pb2 import Mutation, Outcome
+from hasys.v1.store_pb2 import Command, Mutation, Outcome
 from tests.proofs import proves
 from tests.support.messages import has_message, pattern
 from tests.support.store.builders import GROUP, CommandLog, delay, group, operation, vip
@@ -397,3 +397,19 @@ def test_snapshot_in_parts_reflects_state_at_its_start(monkeypatch: pytest.Monke
     restored = ClusterStateMachine()
     restored.restore(1, expected)
     assert restored.snapshot() == expected
+
+
+def test_packed_events_give_the_same_state_and_snapshots(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(machine_module, "MAX_EVENTS", 3)
+    plain, packed, restored = (ClusterStateMachine(pack_events=pack) for pack in (False, True, True))
+    for index in range(2, 8):
+        command = Command(mutations=[Mutation(record=pb.Event(reason="Test", message="m" * index))])
+        for machine in (plain, packed):
+            machine.apply(index, command.SerializeToString())
+    restored.restore(7, plain.snapshot())
+
+    for machine in (packed, restored):
+        assert [obj.event.metadata.name for obj in machine.list("Event")] == ["e4", "e5", "e6"]
+        assert machine.get(Ref("Event", "", "e6")) == plain.list()[-1]
+        assert machine.total_bytes == sum(obj.ByteSize() for obj in plain.list())
+        assert machine.snapshot() == plain.snapshot()
