@@ -233,7 +233,7 @@ overload: $(STAMP)  ## suite: the tests that saturate this machine or need it id
 
 deep: $(STAMP)  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
 	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient
-	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance $(ARGS)
+	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 
 long: $(STAMP)  ## suite: the tests marked long, one at a time: etcd, upgrades, two nodes, the matrix, large clusters (root, long)

@@ -64,6 +64,7 @@ nav:
       - Set up a cluster:
           - guides/install.md
           - guides/members.md
+          - guides/shared-witness.md
           - guides/two-nodes.md
           - guides/gateway.md
           - guides/arbiter.md

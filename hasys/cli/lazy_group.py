@@ -35,6 +35,21 @@ class LazyCommand:
         return command
 
 
+class PartlyLazyGroup(click.Group):
+    """A command group that imports some of its commands only on use. ``table`` has their modules and attributes."""
+
+    def __init__(self, *args: Any, table: Mapping[str, tuple[str, str]], **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.table = table
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return sorted((*self.commands, *self.table))
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        entry = self.table.get(cmd_name)
+        return LazyCommand(*entry, summary="", section="").load() if entry else super().get_command(ctx, cmd_name)
+
+
 class KubectlFlagsCommand(click.Command):
     """A command that also accepts flags in kubectl's syntax, such as ``--wait=false`` or ``--dry-run=server``."""
 

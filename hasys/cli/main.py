@@ -371,7 +371,7 @@ COMMANDS = {
     "witness": LazyCommand(
         "hasys.cli.commands.processes",
         "witness",
-        msg("help_summary.witness", "Run a witness in the foreground."),
+        msg("help_summary.witness", "Run a witness, or manage the clusters of a shared witness."),
         _PROCESSES,
     ),
     "store": LazyCommand(

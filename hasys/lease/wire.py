@@ -238,7 +238,7 @@ def parse_secret(content: bytes) -> bytes:
     return secret
 
 
-@functools.lru_cache(maxsize=8)
+@functools.lru_cache(maxsize=256)
 def cluster_tag(cluster: str) -> bytes:
     """Return eight bytes that identify the cluster, so that foreign datagrams are rejected before any key lookup."""
     return hashlib.sha256(cluster.encode()).digest()[:8]

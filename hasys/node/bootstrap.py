@@ -82,7 +82,7 @@ def probe_other_members(plan: ClusterPlan, local_member: Member) -> list[str]:
 
 
 def probe_address(member: Member, source: str, address: str) -> str:
-    """Connect from ``source`` to a future member's API port, and return a warning unless the port is closed."""
+    """Connect from ``source`` to a future member's API port, and return a warning unless it can join."""
     try:
         socket.create_connection((address, member.api_port), PROBE_TIMEOUT_SECONDS, (source, 0)).close()
     except ConnectionRefusedError:
@@ -96,6 +96,8 @@ def probe_address(member: Member, source: str, address: str) -> str:
             address=address,
             port=member.api_port,
         )
+    if not member.runs_groups:  # The witness of other clusters shares its ports with this one.
+        return ""
     return msg(
         "init.member_port_open",
         "a program already listens on {address}, the address of {member}; that machine may belong to another cluster",

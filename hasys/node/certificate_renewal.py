@@ -140,7 +140,13 @@ def start_watcher(config: NodeConfig, command: Sequence[str]) -> None:
 def _watch_loop(config: NodeConfig, command: Sequence[str]) -> None:
     while True:
         time.sleep(CHECK_INTERVAL_SECONDS)
-        with suppress(ConfigRefused, OSError):
-            if is_renewal_or_report_due(effective_validity(config), read_expiry_report(config), time.time()):
-                result = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False)
-                time.sleep(0 if result.returncode == 0 else RETRY_SECONDS)
+        if not run_if_due(config, command):
+            time.sleep(RETRY_SECONDS)
+
+
+def run_if_due(config: NodeConfig, command: Sequence[str]) -> bool:
+    """Run ``command`` if a renewal or a report is due. Return False if it ran and failed."""
+    with suppress(ConfigRefused, OSError):
+        if is_renewal_or_report_due(effective_validity(config), read_expiry_report(config), time.time()):
+            return not subprocess.run(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False).returncode
+    return True

@@ -27,6 +27,7 @@ from hasys.node.backup_keys import CA_DIR, CLIENT_DIR, install_missing_directori
 from hasys.node.cluster_config_directory_writer import start_command_without_systemd
 from hasys.node.member_machine_verification import filter_local_addresses, load_local_members
 from hasys.node.new_member import NewMember, create_member_dir
+from hasys.node.shared_witness import installation
 from hasys.store import backup_restore, log_replacement
 from hasys.store.backup_restore import Backup
 from hasys.util import grpc_event_loop
@@ -285,6 +286,8 @@ def _start_member(config: NodeConfig, on_progress: ProgressCallback, on_warning:
         return
     if is_installed:
         systemd.enable_and_start(systemd_unit_installer.node_unit_name(config))
+    elif installation.should_share(config, unit_dir := systemd_unit_installer.UNIT_DIR):
+        installation.share(config, unit_dir, start=True, on_progress=on_progress, on_warning=on_warning)
     else:
         systemd_unit_installer.install_service(config.path, start=True, on_progress=on_progress, on_warning=on_warning)
     if config.me.is_voter and config.etcd is None:

@@ -24,6 +24,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.node_jobs import JobReport
 from hasys.node import systemd
+from hasys.node.shared_witness.registry import WORKER_VARIABLE
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, sync_directory
 
@@ -39,6 +40,8 @@ _VALID_ID = re.compile(r"[0-9a-z][0-9a-z-]{0,62}")
 
 def run_step(config: NodeConfig, step: str, job_id: str, command: Sequence[str] = ()) -> str:
     """Run one of the steps in :mod:`hasys.model.node_jobs`, and return the job's report as JSON. Raises ``Refused``."""
+    if WORKER_VARIABLE in os.environ:  # Root on this machine could read the keys of all its clusters.
+        raise Refused(msg("job.shared_witness", "it is a shared witness, which runs no commands for a cluster"))
     if os.geteuid() != 0 or not systemd.is_running():
         raise Refused(msg("job.unsupported", "hasys does not run as root under systemd there"))
     if not _VALID_ID.fullmatch(job_id) or step not in (node_jobs.CHECK, node_jobs.START, node_jobs.WAIT):

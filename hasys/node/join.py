@@ -9,6 +9,7 @@ import secrets
 import shutil
 import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,6 +26,8 @@ from hasys.node import paths as node_paths
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import api_endpoints
 from hasys.node.member_machine_verification import filter_local_addresses
+from hasys.node.shared_witness import installation
+from hasys.node.shared_witness.registry import explain_unshareable
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file, exclusive_lock, replace_file, sync_directory
 from hasys.workflows.progress import ProgressCallback
 
@@ -121,10 +124,21 @@ class JoinAttempt:
                     skew=_format_clock_skew(skew),
                 )
             )
-        cluster_dir = self._cluster_dir_for(introduction)
+        cluster_dir, witnesses = self._cluster_dir_for(introduction), installation.local_witnesses()
         for directory in (cluster_dir / introduction.member, cluster_dir / "client"):
             if not directory.exists() or _is_from_unfinished_attempt(directory):
                 continue
+            if any(witness.path.parent.parent == cluster_dir.resolve() for witness in witnesses):
+                raise Refused(
+                    msg(
+                        "join.witness_name_taken",
+                        "this machine is already the witness of a cluster in {path}; if the token is for another "
+                        "cluster with that name, add --home {path}-2; otherwise, first run "
+                        "'hasys leave --config {config}'",
+                        path=cluster_dir,
+                        config=next(cluster_dir.glob("*/node.yaml")),
+                    )
+                )
             if (cluster_dir / "ca").exists() and not any(cluster_dir.glob("*/node.yaml")):
                 raise Refused(
                     msg(
@@ -142,17 +156,7 @@ class JoinAttempt:
                     path=directory,
                 )
             )
-        ports_in_use = [
-            endpoint(a, port) for a in introduction.addresses for port in introduction.ports if is_port_in_use(a, port)
-        ]
-        if ports_in_use:
-            raise Refused(
-                msg(
-                    "join.ports_in_use",
-                    "{names} in use by another program; stop that program (ss -ltnp), then run the command again",
-                    names=", ".join(ports_in_use),
-                )
-            )
+        _check_ports_free(introduction, shareable=witnesses)
 
     def _cluster_dir_for(self, introduction: JoinOffer) -> Path:
         return self._cluster_dir or node_paths.CLUSTERS_DIR / introduction.cluster
@@ -193,6 +197,7 @@ class JoinAttempt:
         for name, text in files.items():
             create_and_sync_file(staging_dir / name, text, 0o600 if name.endswith((".key", ".secret")) else PUBLIC_MODE)
         config = load(staging_dir / introduction.member)
+        _prepare_for_other_witnesses(introduction, config)
         if "client/client.yaml" not in files:
             create_and_sync_file(
                 staging_dir / "client" / "client.yaml", _render_read_only_client_config(config), PUBLIC_MODE
@@ -209,6 +214,31 @@ class JoinAttempt:
                     shutil.rmtree(directory, ignore_errors=True)
             with suppress(OSError):
                 cluster_dir.rmdir()
+
+
+def _check_ports_free(introduction: JoinOffer, shareable: Sequence[NodeConfig] = ()) -> None:
+    """Raise :class:`Refused` if a port of the new member is in use, unless it is one of a ``shareable`` witness."""
+    shared = {port for witness in shareable for port in installation.tcp_endpoints(witness)}
+    wanted = [(address, port) for address in introduction.addresses for port in introduction.ports]
+    if ports_in_use := [endpoint(*port) for port in wanted if port not in shared and is_port_in_use(*port)]:
+        raise Refused(
+            msg(
+                "join.ports_in_use",
+                "{names} in use by another program; stop that program (ss -ltnp), then run the command again",
+                names=", ".join(ports_in_use),
+            )
+        )
+
+
+def _prepare_for_other_witnesses(introduction: JoinOffer, config: NodeConfig) -> None:
+    """Make a staged member fit beside this machine's witnesses. Its role is not known before its files have arrived."""
+    if not (witnesses := installation.local_witnesses()):
+        return
+    if explain_unshareable(config):
+        _check_ports_free(introduction)
+    elif any(witness.run_dir == config.run_dir for witness in witnesses):  # Another cluster has the same name.
+        line = f"runDir: {config.run_dir}-{config.cluster_id[:8]}\n"
+        replace_file(config.path, config.path.read_bytes() + line.encode(), PUBLIC_MODE)
 
 
 def _render_read_only_client_config(config: NodeConfig) -> str:

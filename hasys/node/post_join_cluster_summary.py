@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import ssl
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -11,6 +12,7 @@ from hasys.config import Member, NodeConfig
 from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import HasysError
 from hasys.util import grpc_event_loop
+from hasys.util.tls import cluster_protocol
 from hasys.v1 import api_pb2 as api
 
 TIMEOUT_SECONDS = 15.0
@@ -121,17 +123,18 @@ def _describe_unready_members(status: api.StatusResponse) -> str:
 
 def _describe_unreachable_voters(config: NodeConfig) -> str:
     """Describe the unreachable voters, or return "" if there are none. The first election needs every voter."""
-    problems = [probe_raft_port(member) for member in config.voters if member.name != config.name]
+    problems = [probe_raft_port(member, config.cluster_id) for member in config.voters if member.name != config.name]
     return join_texts("; ", filter(None, problems))
 
 
-def probe_raft_port(member: Member) -> str:
+def probe_raft_port(member: Member, cluster_id: str) -> str:
     """Connect to a voter's Raft port, and return the reason for a failure or "" on success."""
     address = member.addresses[0]
     try:
-        socket.create_connection((address, member.raft_port), timeout=_CONNECT_TIMEOUT_SECONDS).close()
+        with socket.create_connection((address, member.raft_port), timeout=_CONNECT_TIMEOUT_SECONDS) as connection:
+            is_running = member.runs_groups or _serves_cluster(connection, cluster_id)
     except ConnectionRefusedError:
-        return msg("join.voter_not_running", "{member} is not running yet", member=member.name)
+        is_running = False
     except OSError:
         return msg(
             "join.voter_unreachable",
@@ -139,4 +142,18 @@ def probe_raft_port(member: Member) -> str:
             member=member.name,
             port=member.raft_port,
         )
-    return ""
+    return "" if is_running else msg("join.voter_not_running", "{member} is not running yet", member=member.name)
+
+
+def _serves_cluster(connection: socket.socket, cluster_id: str) -> bool:
+    """Return whether a witness presents a certificate of this cluster. Its port may be open for other clusters only."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE  # The result only selects a message.
+    tls.set_alpn_protocols([cluster_protocol(cluster_id)])
+    try:
+        with tls.wrap_socket(connection) as encrypted:
+            return cluster_id.encode() in (encrypted.getpeercert(binary_form=True) or b"")
+    except (ssl.SSLError, ConnectionError):
+        return False
+    except TimeoutError:  # A server that is busy may be this cluster's.
+        return True

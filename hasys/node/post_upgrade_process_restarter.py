@@ -7,7 +7,6 @@ time take turns, based on the wall clock.
 
 from __future__ import annotations
 
-import asyncio
 import math
 import os
 import shlex
@@ -33,8 +32,9 @@ from hasys.node.member_machine_verification import filter_local_addresses
 from hasys.node.process_entry import hasys_command
 from hasys.node.supervised_process_specs import member_roles
 from hasys.node.systemd_unit_installer import node_unit_name, remove_service, render_units
+from hasys.util import grpc_event_loop
 from hasys.util.files import exclusive_lock
-from hasys.util.role_lock import RoleLock
+from hasys.util.role_lock import ProcessIdentity, RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
@@ -111,19 +111,19 @@ def restart_member_after_upgrade(
 
 
 def _roles_running_old_code(config: NodeConfig) -> Sequence[str]:
-    """Return the running roles whose process is older than the installed files.
+    """Return the running roles whose process is older than the installed files."""
+    holders = {role: RoleLock(config.run_dir, role).holder() for role in member_roles(config)}
+    return [role for role, holder in holders.items() if holder is not None and is_older_than_installation(holder)]
+
+
+def is_older_than_installation(process: ProcessIdentity) -> bool:
+    """Return whether a process started before the files of hasys were installed.
 
     The result may be wrong if the wall clock has been changed since the installation.
     """
     changed_at = max(file.stat().st_ctime for file in Path(hasys.__file__).parent.rglob("*.py"))
     installed_at = time.clock_gettime(time.CLOCK_BOOTTIME) - (time.time() - changed_at)
-    holders = {role: RoleLock(config.run_dir, role).holder() for role in member_roles(config)}
-    ticks_per_second = os.sysconf("SC_CLK_TCK")
-    return [
-        role
-        for role, holder in holders.items()
-        if holder is not None and holder.start_time / ticks_per_second < installed_at
-    ]
+    return process.start_time / os.sysconf("SC_CLK_TCK") < installed_at
 
 
 def find_installed_members(unit_dir: Path, on_skipped: ProgressCallback = ignore_progress) -> list[InstalledMember]:
@@ -216,7 +216,7 @@ def _restart_member(
             )
         )
         return []
-    _verify_installation()
+    verify_installation()
     preconditions = RestartPreconditions(config, on_progress=on_progress)
     for role in roles:
         preconditions.wait(role)
@@ -259,7 +259,7 @@ def _fallback_fencing_process(config: NodeConfig) -> Iterator[None]:
     process.communicate(BACK)  # After an error, it keeps watching for a while.
 
 
-def _verify_installation() -> None:
+def verify_installation() -> None:
     """Raise ``Refused`` if the installed version cannot be imported."""
     result = subprocess.run(
         [sys.executable, "-P", "-c", _IMPORT_CHECK_SCRIPT], capture_output=True, text=True, check=False
@@ -293,11 +293,19 @@ def _query_cluster(config: NodeConfig, query: Callable[[Client], Awaitable[_Resu
         async with Client(replace(from_node_config(config), patience=_REQUEST_TIMEOUT_SECONDS)) as client:
             return await query(client)
 
-    return asyncio.run(connect_and_run())
+    return grpc_event_loop.run(connect_and_run())
 
 
 def _fetch_status(config: NodeConfig) -> api.StatusResponse:
     return _query_cluster(config, lambda client: client.status())
+
+
+def fetch_members(config: NodeConfig) -> Sequence[api.MemberView]:
+    """Return the members as the leader sees them, or none if the cluster has no leader."""
+    try:
+        return _query_cluster(config, lambda client: client.members()).members
+    except HasysError:
+        return ()
 
 
 def _fetch_lease_ttl(config: NodeConfig, cluster: str) -> float:

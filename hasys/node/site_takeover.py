@@ -18,6 +18,7 @@ from hasys.model.errors import Refused
 from hasys.model.timing import format_seconds
 from hasys.node import paths as node_paths
 from hasys.node.member_machine_verification import load_local_members
+from hasys.node.shared_witness.registry import refuse_if_shared
 from hasys.util import grpc_event_loop
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
@@ -52,6 +53,7 @@ def load_recovering_member(path: Path | None) -> NodeConfig:
                 path=node_paths.CLUSTERS_DIR,
             )
         )
+    refuse_if_shared(members[0])
     if not members[0].me.has_store:
         raise Refused(
             msg(

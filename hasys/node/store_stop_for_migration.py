@@ -13,6 +13,7 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.node.shared_witness.registry import refuse_if_shared
 from hasys.store.backup_restore import encode_backup
 from hasys.store.migration_backup import read_local_state
 from hasys.store.raft.journal import JOURNAL_FILE
@@ -35,6 +36,7 @@ def stop_store_and_hold_lock(
     """
     if not config.me.has_store:
         raise Refused(msg("store_hold.no_store", "{node} has no store", node=config.name))
+    refuse_if_shared(config)
     _stop_store_and_take_lock(RoleLock(config.run_dir, "store"))
     if config.etcd is None or (config.data_dir / JOURNAL_FILE).exists():  # The state has not moved to etcd yet.
         backup = read_local_state(config)

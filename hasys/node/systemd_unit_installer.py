@@ -18,8 +18,10 @@ from hasys.node import package_hook_files, runtime_cleanup, systemd, unit_files
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import find_blocking_problems
 from hasys.node.process_entry import hasys_command
+from hasys.node.shared_witness import service as shared_service
+from hasys.node.shared_witness.registry import Registry
 from hasys.node.supervised_process_specs import member_roles
-from hasys.workflows.progress import ProgressCallback
+from hasys.workflows.progress import ProgressCallback, ignore_progress
 
 UNIT_DIR = Path("/etc/systemd/system")
 HAND_OVER_TIMEOUT_SECONDS = 3700.0
@@ -83,16 +85,7 @@ def install_service(
     for name in units:
         on_written(unit_dir / name)
     if start:
-        firewall_finding = check_firewall(config.me)
-        if firewall_finding is not None and firewall_finding.fix:
-            on_warning(
-                msg(
-                    "install.firewall_warning",
-                    "warning: {message}: {advice}",
-                    message=firewall_finding.detail,
-                    advice=firewall_finding.fix,
-                )
-            )
+        warn_about_firewall(config, on_warning)
         for line in find_blocking_problems() if config.me.runs_groups else ():
             on_warning(
                 msg("install.cannot_run_groups", "warning: no group can run on this machine: {reason}", reason=line)
@@ -116,21 +109,39 @@ def install_service(
         )
 
 
+def warn_about_firewall(config: NodeConfig, on_warning: ProgressCallback) -> None:
+    finding = check_firewall(config.me)
+    if finding is not None and finding.fix:
+        on_warning(
+            msg("install.firewall_warning", "warning: {message}: {advice}", message=finding.detail, advice=finding.fix)
+        )
+
+
 def remove_service(config: NodeConfig, on_progress: ProgressCallback, unit_dir: Path | None = None) -> None:
     """Stop the node, which hands over its groups, and remove its units. Do nothing if there are no units.
 
     Raises ``Refused`` or ``TimedOut``, in which case the units remain.
     """
     unit_dir = unit_dir or UNIT_DIR
-    role_units = [unit for unit in _role_unit_names(config) if (unit_dir / unit).exists()]
-    installed = [unit for unit in (node_unit_name(config), *role_units) if (unit_dir / unit).exists()]
-    if not installed:
+    if name := Registry().name_of(config):
+        shared_service.unregister(name, unit_dir, on_progress)
+    elif not remove_units(config, on_progress, unit_dir):
         on_progress(
             msg(
                 "install.no_node_units", "no units of {node} found in {directory}", node=config.name, directory=unit_dir
             )
         )
         return
+    if systemd.is_running():
+        runtime_cleanup.clean_up(config)
+
+
+def remove_units(config: NodeConfig, on_progress: ProgressCallback, unit_dir: Path) -> bool:
+    """Stop and remove the member's own units, and return whether it had any. Its run directory is kept."""
+    role_units = [unit for unit in _role_unit_names(config) if (unit_dir / unit).exists()]
+    installed = [unit for unit in (node_unit_name(config), *role_units) if (unit_dir / unit).exists()]
+    if not installed:
+        return False
     if not os.access(unit_dir, os.W_OK):
         raise Refused(
             msg("install.root_required", "cannot write to {directory}; run this command as root", directory=unit_dir)
@@ -147,8 +158,8 @@ def remove_service(config: NodeConfig, on_progress: ProgressCallback, unit_dir: 
     package_hook_files.remove(config, unit_dir, on_progress)
     if systemd.is_running():
         systemd.reload()
-        runtime_cleanup.clean_up(config)
     on_progress(msg("install.node_removed", "stopped and removed {unit}", unit=node_unit_name(config)))
+    return True
 
 
 def is_service_installed(config: NodeConfig) -> bool:
@@ -158,7 +169,9 @@ def is_service_installed(config: NodeConfig) -> bool:
 
 def stop_service(config: NodeConfig) -> None:
     """Stop the node and all its processes if systemd runs them. Raises ``Refused`` or ``TimedOut``."""
-    if systemd.is_running() and is_service_installed(config):
+    if name := Registry().name_of(config):
+        shared_service.unregister(name, UNIT_DIR, ignore_progress)
+    elif systemd.is_running() and is_service_installed(config):
         role_units = [unit for unit in _role_unit_names(config) if (UNIT_DIR / unit).exists()]
         common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
         timeout = HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout + systemd.TIMEOUT_SECONDS

@@ -46,6 +46,7 @@ from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.shutdown_reasons import DiskFailed, NodeReplaced, TakeOverAsSite, YieldToSite
 from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.raft.engine import RaftEngine
+from hasys.store.shared_ports import SharedPorts
 from hasys.store.sites import generations
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
@@ -66,6 +67,9 @@ gRPC leaves a reference cycle behind for every call, which includes the caller's
 these grew to 20 MB between collections. A collection takes half a millisecond and runs at most three times a second.
 """
 
+SHARED_WATCH_HISTORY = 64
+"""The changes that a shared witness keeps for resuming watches. It seldom leads, and only a leader serves watches."""
+
 NICE = -10
 """Leases and heartbeats are due within milliseconds and are cheap, so they run before ordinary work where permitted."""
 
@@ -73,11 +77,13 @@ NICE = -10
 class Store:
     """The components of the store process, wired together."""
 
-    def __init__(self, config: NodeConfig) -> None:
-        self.config = config
-        self.machine = ClusterStateMachine()
+    def __init__(self, config: NodeConfig, shared_ports: SharedPorts | None = None) -> None:
+        """With ``shared_ports``, the store runs on a shared witness, where it saves memory and avoids leading."""
+        self.config, self._shared_ports = config, shared_ports
+        is_shared = shared_ports is not None
+        self.machine = ClusterStateMachine(pack_events=is_shared)
         self._timing, _ = cluster_and_node_object_updates.current_timing(config, self.machine)
-        self.engine = _create_engine(config, self._timing, self.machine, self._engine_callbacks())
+        self.engine = _create_engine(config, self._timing, self.machine, self._engine_callbacks(), shared_ports)
         self.assigned = AssignmentCache(self.machine, self._watchdog_timeout, self.engine.awaited_remote_members)
         self.leases = LeaseServer(
             config, self.engine, self.assigned, self._timing, key_generation=read_key_generation(config.certificate)
@@ -88,16 +94,16 @@ class Store:
         self.status = StatusBuilder(
             config, self.machine, self.engine, self.leases, self.assigned, self.controllers, self._clock, metrics
         )
-        self.hub = WatchHub(self.machine)
+        self.hub = WatchHub(self.machine, history=SHARED_WATCH_HISTORY) if is_shared else WatchHub(self.machine)
         self.directory = MemberRegistry(config, self.machine, self.engine)
         self.api = ApiServer(
             config, self.engine, self.machine, self.hub, self.status.fill_status_incrementally, self._extra_rpc_methods,
-            self.status.metrics,
+            self.status.metrics, private_target=shared_ports.api_target if shared_ports else "",
         )  # fmt: skip
         self.controllers.set_authorizer(self.api.operation_denial_reason)
         self.leadership = ReachabilityMonitor(
             config.name, self.engine, self.leases.probes, lambda: self.directory.members,
-            may_transfer=not config.policy,
+            may_transfer=not config.policy, prefer_nodes=is_shared,
             get_serving=lambda: {group.node for group in self.assigned().groups.values()},
             get_primary_site=lambda: self.machine.primary_site,
         )  # fmt: skip
@@ -116,7 +122,7 @@ class Store:
         """Return the long-running tasks, by the name used in logs and errors."""
         return {
             "consensus": self.engine.run,
-            "leases": self.leases.run,
+            "leases": lambda: self.leases.run(self._shared_ports),
             "API": self.api.run,
             "controllers": self.controllers.run,
             "leadership": lambda: self.leadership.run(lambda: self._timing.heartbeat / 2, self._on_lease_change),
@@ -219,7 +225,11 @@ class Store:
 
 
 def _create_engine(
-    config: NodeConfig, timing: Timing, machine: ClusterStateMachine, callbacks: EngineCallbacks
+    config: NodeConfig,
+    timing: Timing,
+    machine: ClusterStateMachine,
+    callbacks: EngineCallbacks,
+    shared_ports: SharedPorts | None,
 ) -> RaftEngine | EtcdEngine:
     """Create the consensus engine that node.yaml selects."""
     if config.etcd is not None:
@@ -231,29 +241,35 @@ def _create_engine(
         data_dir=config.data_dir,
         prepare=partial(peer_replacement.prepare_log, config),
         callbacks=callbacks,
+        shared_ports=shared_ports,
     )
 
 
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
+    """Run the only store of this process until ``stop`` is set. See :func:`run_components`."""
+    store = Store(config)
+    with memory_lock.freeze_gc_survivors(lambda: store.engine.status().leader == config.name):
+        await run_components(store, stop)
+
+
+async def run_components(store: Store, stop: asyncio.Event) -> None:
     """Run all components until ``stop`` is set. A leader then transfers leadership first.
 
     Raise the error that ended a component. This uses asyncio's own task group, which cancels a task only once, so that
     each component can still await its graceful shutdown.
     """
-    store = Store(config)
-    with memory_lock.freeze_gc_survivors(lambda: store.engine.status().leader == config.name):
-        async with asyncio.TaskGroup() as group:
-            tasks = [
-                group.create_task(run_until_cancelled(name, component), name=name)
-                for name, component in store.components().items()
-            ]
-            log.info("serving as %s of cluster %s", config.name, config.cluster)
-            await stop.wait()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(HANDOVER_SECONDS):
-                    await store.engine.transfer_leadership()
-            for task in tasks:
-                task.cancel()
+    async with asyncio.TaskGroup() as group:
+        tasks = [
+            group.create_task(run_until_cancelled(name, component), name=name)
+            for name, component in store.components().items()
+        ]
+        log.info("serving as %s of cluster %s", store.config.name, store.config.cluster)
+        await stop.wait()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(HANDOVER_SECONDS):
+                await store.engine.transfer_leadership()
+        for task in tasks:
+            task.cancel()
 
 
 async def _serve_until_signal(config: NodeConfig) -> None:
@@ -270,7 +286,7 @@ async def _serve_until_signal(config: NodeConfig) -> None:
 def run(config: NodeConfig) -> None:
     """Run the store process. If a component fails, log one line and exit with status 1."""
     log_to_stderr(config.log.format, "store", config.name)
-    _raise_priority()
+    raise_priority()
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # a large cluster has a connection per node
     try:
@@ -282,13 +298,13 @@ def run(config: NodeConfig) -> None:
     try:
         asyncio.run(_serve_until_signal(config))
     except* HasysError as errors:
-        failed = _leaf_exceptions(errors)
+        failed = leaf_exceptions(errors)
     if failed:
-        _report_failure(config, failed)
+        report_failure(config, failed)
         raise SystemExit(1)
 
 
-def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
+def report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
     """Report the errors to the log, to the guard and to the next process of this store."""
     for error in failed:
         log.critical("%s", error)
@@ -305,7 +321,7 @@ def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None
     )
 
 
-def _raise_priority() -> None:
+def raise_priority() -> None:
     """Raise the scheduling priority, if that is permitted.
 
     With the autogroups of ``sched(7)``, a nice value counts only within a session, and the session's own value counts
@@ -326,7 +342,7 @@ def _write_failure_reason_for_guard(config: NodeConfig, text: str) -> None:
         config.store_error_file.write_text(f"{text}\n", "utf-8")
 
 
-def _leaf_exceptions(error: BaseException) -> list[BaseException]:
+def leaf_exceptions(error: BaseException) -> list[BaseException]:
     if isinstance(error, BaseExceptionGroup):
-        return [leaf for child in error.exceptions for leaf in _leaf_exceptions(child)]
+        return [leaf for child in error.exceptions for leaf in leaf_exceptions(child)]
     return [error]

@@ -95,6 +95,12 @@ class RoleLock:
         os.pwrite(descriptor, json.dumps(record).encode() + b"\n", 0)
         self._descriptor = descriptor
 
+    def release(self) -> None:
+        """Give up the role before this process ends. Do nothing if this object has not taken it."""
+        if self._descriptor >= 0:
+            os.close(self._descriptor)
+            self._descriptor = -1
+
     def holder(self) -> ProcessIdentity | None:
         """Return the live process that has the role, or None if there is none or it is still acquiring the lock."""
         return self.recorded_holder() if self.is_held() else None

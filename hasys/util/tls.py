@@ -19,6 +19,14 @@ class NotANodeCertificate(HasysError):
     """The certificate does not belong to a node."""
 
 
+def cluster_protocol(cluster_id: str) -> str:
+    """Return the ALPN protocol name with which a member names its cluster when it connects to a consensus port.
+
+    A shared witness selects the cluster by this name before the handshake. Other servers ignore it.
+    """
+    return f"hasys:{cluster_id}"
+
+
 def tls_context(ca: Path, certificate: Path, key: Path, *, server: bool) -> ssl.SSLContext:
     """Return a context for mutual TLS 1.3 with the cluster's CA. The caller checks the peer's name afterwards.
 

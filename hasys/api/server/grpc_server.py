@@ -88,14 +88,18 @@ class ApiServer:
         status_source: StatusBuilder,
         extra_methods: Callable[[CommandWriter], Iterable[RpcMethod]] = lambda _: (),
         metrics: StoreMetrics | None = None,
+        *,
+        private_target: str = "",
     ) -> None:
         """``extra_methods`` supplies the RPCs that other parts of the process implement.
 
         ``metrics`` receives the node reports that are not part of the replicated state. With None, they are discarded.
+        ``private_target`` is the gRPC address that replaces the member's own on a shared witness.
         """
         self._config = config
         self._engine = engine
         self._hub = hub
+        self._private_target = private_target
         self._members = {m.name for m in config.members}
         self._auth = Authenticator(
             config.cluster_id,
@@ -130,9 +134,8 @@ class ApiServer:
         }
         served = [method for name, service in services.items() for method in service_methods(service, name)]
         self._authorizer = Authorizer(machine, writer, self.is_leader)
-        node_methods = map(
-            self._authorizer.wrap_with_authorization, service_methods(NodesService(config, streams, machine), "Nodes")
-        )
+        nodes = NodesService(config, streams, machine, is_shared=bool(private_target))
+        node_methods = map(self._authorizer.wrap_with_authorization, service_methods(nodes, "Nodes"))
         self._nodes = NodesRouter(config, self.authenticate, self._forwarder, node_methods)
         self._router = _Router(
             self, map(self._authorizer.wrap_with_authorization, (*served, *extra_methods(writer))), self._nodes.handlers
@@ -183,6 +186,10 @@ class ApiServer:
         servers: dict[str, grpc.aio.Server] = {}
         health_task = asyncio.get_running_loop().create_task(self._health.run())
         try:
+            if self._private_target:
+                servers[self._private_target] = await self._listen(self._private_target)
+                self.listening.set()
+                await asyncio.Event().wait()
             while True:
                 for address in self._config.me.addresses:
                     if address not in servers and is_local_address(address, self._config.me.api_port):
@@ -208,7 +215,7 @@ class ApiServer:
         reflection.enable_server_reflection((*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME), server)
         host = f"[{address}]" if ":" in address else address
         try:
-            port = server.add_secure_port(f"{host}:{self._config.me.api_port}", credentials)
+            port = server.add_secure_port(self._private_target or f"{host}:{self._config.me.api_port}", credentials)
         except RuntimeError:
             raise Refused(
                 msg(

@@ -51,8 +51,12 @@ LOG_CHUNK_BYTES = 64 * 1024
 class NodesService:
     """The handlers of the Nodes service for this machine."""
 
-    def __init__(self, config: NodeConfig, streams: StreamLimiter, machine: ClusterStateMachine) -> None:
+    def __init__(
+        self, config: NodeConfig, streams: StreamLimiter, machine: ClusterStateMachine, *, is_shared: bool = False
+    ) -> None:
+        """``is_shared`` says that the machine is a shared witness, which no single cluster may inspect."""
         self._config = config
+        self._is_shared = is_shared
         self._streams = streams
         self._machine = machine
         self._helper_slots = asyncio.Semaphore(MAX_CONCURRENT_HELPERS)
@@ -60,6 +64,14 @@ class NodesService:
     async def inventory(self, request: api.InventoryRequest, call: CallContext) -> api.InventoryResponse:
         """Return the machine's current inventory. Raise ``Refused`` if it cannot be collected in time."""
         call.caller.require_admin(msg("permission.inventory", "read node inventories"))
+        if self._is_shared:
+            raise Refused(
+                msg(
+                    "api.inventory_of_shared_witness",
+                    "{node} is a shared witness, which does not show its inventory to a cluster",
+                    node=self._config.name,
+                )
+            )
         invalid = [path for path in request.paths if not path.startswith("/") or "\0" in path]
         if invalid or len(request.paths) > MAX_PATHS:
             raise Invalid(

@@ -29,8 +29,10 @@ from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
 from hasys.node.doctor.replication_port_lookup import replication_ports
 from hasys.node.doctor.router import check_configured_router
 from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
+from hasys.node.doctor.shared_witness import check_shared_witness
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
 from hasys.node.member_machine_verification import load_local_members
+from hasys.node.shared_witness.registry import Registry
 from hasys.util.quarantine import Quarantine
 
 _STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("warning", "yellow"), BAD: ("BAD", "bold red")}
@@ -109,6 +111,11 @@ def run_checks(path: Path | None) -> Iterable[Finding]:
     yield host_checks.check_clock_synchronized()
     yield from host_checks.check_network_managers()
     yield host_checks.check_nonlocal_bind()
+    if path is None and (shared := list(check_shared_witness())):
+        yield from shared
+        for config in list(Registry().configs().values())[:1]:
+            yield from _check_disk(config)
+        return
     if path is None:
         yield Finding(
             WARN,
@@ -178,10 +185,13 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield host_checks.check_watchdog(config.watchdog)
     yield from check_arbiter(config)
     if config.me.has_store:
-        yield host_checks.check_fsync_latency(
-            _nearest_writable_dir(config.data_dir), config.initial_cluster_timing().fsync
-        )
-        yield _check_free_space(_nearest_writable_dir(config.data_dir))
+        yield from _check_disk(config)
+
+
+def _check_disk(config: NodeConfig) -> Iterable[Finding]:
+    directory = _nearest_writable_dir(config.data_dir)
+    yield host_checks.check_fsync_latency(directory, config.initial_cluster_timing().fsync)
+    yield _check_free_space(directory)
 
 
 def has_directory_replica(config: NodeConfig) -> bool:

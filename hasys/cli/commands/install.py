@@ -14,6 +14,7 @@ from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output_translation import echo, warn
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
+from hasys.node.shared_witness import installation, service
 from hasys.node.systemd_unit_installer import (
     UNIT_DIR,
     CommandFileWatchConfig,
@@ -69,6 +70,12 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
         )
         return
     command_files = CommandFileWatchConfig(directory, context_path()) if directory else None
+    if command_files is None and installation.should_share(config := load(path), unit_dir):
+        if write or start:
+            installation.share(config, unit_dir, start=start, on_progress=echo, on_warning=warn)
+        else:
+            _print_units({service.UNIT: service.render_unit()}, unit_dir)
+        return
     if write or start:
         install_service(
             path,
@@ -82,6 +89,10 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
         return
     config = load(path)
     units = render_units(config, render_command_files_unit(config, command_files) if command_files else "")
+    _print_units(units, unit_dir)
+
+
+def _print_units(units: dict[str, str], unit_dir: Path) -> None:
     for name, text in units.items():
         click.echo(f"# {unit_dir / name}\n{text}")
     warn(msg("cli_install.dry_run", "# dry run: nothing was written; add --apply or --start"))

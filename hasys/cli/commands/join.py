@@ -14,13 +14,15 @@ from hasys.config.arbiter import DISK
 from hasys.guard.arbiter_storage import StorageSlot
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.node import systemd
+from hasys.node import systemd, systemd_unit_installer
 from hasys.node.certificate_renewal import find_local_ca
 from hasys.node.doctor.arbiter import check_sharing, lock_lifetime_of, probe_storage
 from hasys.node.doctor.host_checks import BAD, GOOD
 from hasys.node.doctor.router import check_configured_router
 from hasys.node.join import JoinAttempt
 from hasys.node.post_join_cluster_summary import wait_for_cluster
+from hasys.node.shared_witness import installation
+from hasys.node.shared_witness.registry import Registry
 from hasys.node.systemd_unit_installer import install_service
 from hasys.util import grpc_event_loop
 
@@ -131,6 +133,11 @@ def _start_member(config: NodeConfig) -> None:
             directory=directory,
         )
     )
+    if installation.should_share(config, unit_dir := systemd_unit_installer.UNIT_DIR):
+        installation.share(config, unit_dir, start=True, on_progress=echo, on_warning=warn)
+        if Registry().is_running():
+            echo(wait_for_cluster(config))
+        return
     if not systemd.is_running():
         verb = "node" if config.me.runs_groups else "witness"
         echo(

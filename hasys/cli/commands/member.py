@@ -371,7 +371,11 @@ async def recreate_member_dir(name: str) -> None:
             local_config = load_local_member(current_cluster_dir())
             views = [api.MemberView(name=m.name, **_member_fields(m)) for m in local_config.members]
             membership = api.ListMembersResponse(cluster_id=local_config.cluster_id, members=views)
-            alive = {m.name for m in local_config.voters if m.name == name and not probe_raft_port(m)}
+            alive = {
+                m.name
+                for m in local_config.voters
+                if m.name == name and not probe_raft_port(m, local_config.cluster_id)
+            }
     view = next((view for view in membership.members if view.name == name), None)
     if view is None:
         raise Refused(

@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.lazy_group import PartlyLazyGroup
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
@@ -31,9 +32,19 @@ def node() -> None:
     """
 
 
-@click.group()
+@click.group(
+    cls=PartlyLazyGroup,  # 'run' and 'serve' keep their modules in memory, so they must not load those of the others.
+    table={
+        "serve": ("hasys.cli.commands.witness_serve", "serve"),
+        "list": ("hasys.cli.commands.witness", "list_"),
+        **{name: ("hasys.cli.commands.witness", name) for name in ("add", "remove", "restart")},
+    },
+)
 def witness() -> None:
-    """Run a witness, which votes but runs no groups."""
+    """Run a witness, which votes but runs no groups.
+
+    One machine can be the witness of many clusters. See 'hasys docs shared-witness'.
+    """
 
 
 @click.group()

@@ -12,6 +12,8 @@ from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import msg
 from hasys.node import post_upgrade_process_restarter
+from hasys.node.shared_witness import installation, service
+from hasys.node.shared_witness.registry import Registry
 from hasys.node.systemd_unit_installer import UNIT_DIR
 
 
@@ -42,12 +44,14 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
     if remove:
         post_upgrade_process_restarter.remove_all_services(unit_dir, members, echo)
         return
+    is_shared_witness = service.is_installed(unit_dir)
     if for_level is not None:
-        for member in members:
-            post_upgrade_process_restarter.check_level_supported(for_level, member.config)
+        shared = Registry().configs().values() if is_shared_witness else ()
+        for config in (*(member.config for member in members), *shared):
+            post_upgrade_process_restarter.check_level_supported(for_level, config)
         return
     with redirect_stdout(sys.stderr) if output == "json" else nullcontext():
-        if not members:
+        if not members and not is_shared_witness:
             _print_installation_advice(unit_dir)
         replaced = {
             member.config.name: post_upgrade_process_restarter.restart_member_after_upgrade(
@@ -55,6 +59,9 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
             )
             for member in members
         }
+        if is_shared_witness:
+            was_restarted = installation.restart_after_upgrade(unit_dir, echo, warn, needed=needed, dry_run=dry_run)
+            replaced[service.UNIT] = ["store"] if was_restarted else []
     if output == "json":
         print_json({"replaced": replaced})
 

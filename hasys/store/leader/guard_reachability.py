@@ -74,14 +74,24 @@ def merge_reports(now: float, *sources: PathReports) -> dict[str, PathReport]:
 
 
 def find_better_leader(
-    leader: str, eligible: Set[str], reports: PathReports, members: Mapping[str, Member], primary_site: str = ""
+    leader: str,
+    eligible: Set[str],
+    reports: PathReports,
+    members: Mapping[str, Member],
+    primary_site: str = "",
+    *,
+    prefer_nodes: bool = False,
 ) -> str | None:
     """Return the eligible member that would be a better leader than the current one, or None.
 
     Members are ranked by the number of guards that reach them, then by whether they are at the primary site, then by
-    the number of machines with which they can exchange large packets.
+    the number of machines with which they can exchange large packets. With ``prefer_nodes``, a node outranks an equally
+    well connected witness.
     """
-    ranks = {name: _connectivity_rank(name, reports, members, primary_site) for name in {leader, *eligible}}
+    ranks = {
+        name: (*_connectivity_rank(name, reports, members, primary_site), prefer_nodes and members[name].runs_groups)
+        for name in {leader, *eligible}
+    }
     best = max(sorted(ranks), key=lambda name: (ranks[name], name == leader))
     return best if ranks[best] > ranks[leader] else None
 
@@ -265,13 +275,16 @@ class ReachabilityMonitor:
         get_members: Callable[[], Iterable[Member]],
         *,
         may_transfer: bool,
+        prefer_nodes: bool = False,
         get_serving: Callable[[], Set[str]] = frozenset,
         get_primary_site: Callable[[], str] = str,
     ) -> None:
         """Create the monitor. Without ``may_transfer``, it only reports faults.
 
         ``get_serving`` returns the nodes that hold a group, whose leases expire soon if they cannot reach this leader.
+        With ``prefer_nodes``, this member leads only while no node is as well connected.
         """
+        self._prefer_nodes = prefer_nodes
         self._get_serving = get_serving
         self._get_primary_site = get_primary_site
         self._name = name
@@ -316,7 +329,8 @@ class ReachabilityMonitor:
         self.lost_paths.update(reports, now)
         primary_site = self._get_primary_site()
         is_remote = any(member.site != primary_site for member in members.values() if member.name == self._name)
-        if not is_remote and not any(report.lost for report in reports.values()):  # the common case
+        is_misplaced = is_remote or self._prefer_nodes
+        if not is_misplaced and not any(report.lost for report in reports.values()):  # the common case
             self._fault_since, self._candidate, self.faults = {}, "", {}
             return
         self.faults = dict(self._persistent_faults(find_path_faults(reports, members, status, self._name), now))
@@ -331,7 +345,10 @@ class ReachabilityMonitor:
             members,
             primary_site,
         )
-        candidate = urgent or find_better_leader(self._name, eligible, reports, members, primary_site) or ""
+        better = find_better_leader(
+            self._name, eligible, reports, members, primary_site, prefer_nodes=self._prefer_nodes
+        )
+        candidate = urgent or better or ""
         if candidate != self._candidate:
             self._candidate, self._candidate_since = candidate, now
             return
@@ -340,7 +357,10 @@ class ReachabilityMonitor:
             was_stable = now - self._next_transfer_at > MAX_BACKOFF_SECONDS
             self._backoff = MIN_BACKOFF_SECONDS if was_stable else min(2 * self._backoff, MAX_BACKOFF_SECONDS)
             self._next_transfer_at = now + self._backoff
-            log.warning("transferring leadership to %s, which the guards reach better than this store", candidate)
+            if self._prefer_nodes:
+                log.info("transferring leadership to %s, because this witness is shared", candidate)
+            else:
+                log.warning("transferring leadership to %s, which the guards reach better than this store", candidate)
             await self._engine.transfer_leadership(candidate)
 
     def _persistent_faults(self, faults: Mapping[str, Set[str]], now: float) -> Iterator[tuple[str, tuple[str, ...]]]:

@@ -27,6 +27,7 @@ from hasys.store.interfaces import ConsensusEngine
 from hasys.store.leader.duplicate_members import DuplicateDetector
 from hasys.store.leader.guard_reachability import PathReportTracker
 from hasys.store.leader.lease_sockets import DatagramSockets, Route
+from hasys.store.shared_ports import SharedPorts
 
 log = logging.getLogger(__name__)
 
@@ -168,11 +169,11 @@ class LeaseServer:
             self._push_grants_and_notify()
 
     # ------------------------------------------------------------------ lifecycle
-    async def run(self) -> None:
+    async def run(self, shared_ports: SharedPorts | None = None) -> None:
         self._loop = asyncio.get_running_loop()
         self._on_leadership_change()
         try:
-            await self._sockets.run()
+            await (self._sockets.run() if shared_ports is None else self._sockets.run_shared(shared_ports))
         finally:
             self._close()
 

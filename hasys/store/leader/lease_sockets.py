@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from hasys.lease.wire import MAX_DATAGRAM_BYTES
+from hasys.store.shared_ports import SharedPorts
 
 log = logging.getLogger(__name__)
 
@@ -65,6 +66,16 @@ class DatagramSockets:
             for sock in self.bound.values():
                 asyncio.get_running_loop().remove_reader(sock)
                 sock.close()
+            self.bound.clear()
+
+    async def run_shared(self, shared_ports: SharedPorts) -> None:
+        """Serve the datagrams that arrive through ``shared_ports`` until cancelled."""
+        self.bound.update(shared_ports.lease_sockets)
+        shared_ports.on_datagram = self._on_datagram
+        try:
+            await asyncio.Event().wait()
+        finally:
+            shared_ports.on_datagram = None
             self.bound.clear()
 
     def _try_bind(self, address: str, warned: set[str]) -> bool:

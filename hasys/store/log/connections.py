@@ -24,7 +24,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.util.certificate_validity import is_clock_behind, read_key_generation, wrong_clock_message
 from hasys.util.files import signature
-from hasys.util.tls import NotANodeCertificate, node_name, tls_context
+from hasys.util.tls import NotANodeCertificate, cluster_protocol, node_name, tls_context
 from hasys.v1 import raft_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -130,7 +130,6 @@ class TlsContexts:
             log.warning("%s", wrong_clock_message(config.certificate))
         try:
             server, client = tls_context(*files, server=True), tls_context(*files, server=False)
-            return cls(server, client, config, current, read_key_generation(config.certificate))
         except OSError as e:
             names = ", ".join(str(file) for file in files)
             raise ConfigRefused(
@@ -141,6 +140,8 @@ class TlsContexts:
                     output=e.strerror or e,
                 )
             ) from e
+        client.set_alpn_protocols([cluster_protocol(config.cluster_id)])
+        return cls(server, client, config, current, read_key_generation(config.certificate))
 
     @staticmethod
     def signature(config: NodeConfig) -> tuple[object, ...]:

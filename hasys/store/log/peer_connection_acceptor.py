@@ -115,9 +115,9 @@ class ConnectionAcceptor:
                 asyncio.get_running_loop().remove_reader(sock)
                 asyncio.get_running_loop().call_later(ACCEPT_RETRY_SECONDS, self._start_accepting, sock)
                 return
-            self._on_accepted(connection, address[0])
+            self.on_accepted(connection, address[0])
 
-    def _on_accepted(self, connection: socket.socket, source: str) -> None:
+    def on_accepted(self, connection: socket.socket, source: str) -> None:
         """Start the TLS handshake unless too many are in progress. All unknown hosts share one limit."""
         from_unknown = sum(count for address, count in self._handshakes.items() if address not in self.member_addresses)
         pending = self._handshakes[source] if source in self.member_addresses else from_unknown

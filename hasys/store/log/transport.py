@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
+import socket
 import ssl
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
@@ -23,6 +24,7 @@ from hasys.store.log.peer_connection_acceptor import ConnectionAcceptor
 from hasys.store.log.peers import Peer, PeerPath, create_peer, open_socket
 from hasys.store.log.shutdown_reasons import NodeReplaced
 from hasys.store.raft.state import OutgoingMessage
+from hasys.store.shared_ports import SharedPorts
 from hasys.util.tls import peer_key_generation
 from hasys.v1 import raft_pb2 as pb
 
@@ -83,14 +85,23 @@ class Transport:
         self._acceptor = ConnectionAcceptor(contexts, lambda: connections.Receiver(self), self._spawn)
 
     # ------------------------------------------------------------ lifecycle
-    async def start(self) -> None:
+    async def start(self, shared_ports: SharedPorts | None = None) -> None:
         """Start listening and dialing. Raises :class:`ListenError`."""
-        for address in self._config.me.addresses:
-            self._acceptor.listen(address, self._config.me.raft_port)
+        if shared_ports is not None:
+            shared_ports.on_peer_connection = self._on_shared_port_connection
+        else:
+            for address in self._config.me.addresses:
+                self._acceptor.listen(address, self._config.me.raft_port)
         self._listening = True
         for peer in self.peers.values():
             self._start_dialing(peer)
         self._spawn(self._monitor_paths())
+
+    def _on_shared_port_connection(self, connection: socket.socket, source: str) -> None:
+        if self._stopping:
+            connection.close()
+        else:
+            self._acceptor.on_accepted(connection, source)
 
     async def stop(self) -> None:
         self._stopping = True

@@ -38,6 +38,7 @@ from hasys.store.log.timer import DeadlineTimer
 from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal
+from hasys.store.shared_ports import SharedPorts
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.v1 import raft_pb2 as pb
 
@@ -64,8 +65,12 @@ class RaftEngine:
         data_dir: Path,
         prepare: Callable[[LogDirectory], StartupInfo] = lambda directory: StartupInfo(),
         callbacks: EngineCallbacks = NO_CALLBACKS,
+        shared_ports: SharedPorts | None = None,
     ) -> None:
-        """``prepare`` runs on the locked data directory before the journal is read."""
+        """``prepare`` runs on the locked data directory before the journal is read.
+
+        With ``shared_ports``, the engine shares its process with others, and keeps a short log to save memory.
+        """
         if not config.me.has_store:
             raise Refused(
                 msg("raft.observer_has_no_log", "{node} is a local observer and keeps no log", node=config.name)
@@ -77,6 +82,7 @@ class RaftEngine:
         self._takeover_check = TakeoverCheck(config.takeover_check_file)
         self._prepare = prepare
         self._callbacks = callbacks
+        self._shared_ports = shared_ports
         self._core: RaftCore | None = None
         self._transport: Transport | None = None
         self._disk_thread = concurrent.futures.ThreadPoolExecutor(1, thread_name_prefix="journal")
@@ -309,6 +315,8 @@ class RaftEngine:
         )
         if (age := await loop.run_in_executor(self._disk_thread, self._takeover_check.read_age)) is not None:
             core.competitors.record_no_takeover(age)
+        if self._shared_ports is not None:
+            core.compactor.keep_log_short()
         core.set_timing(self._timing)  # a restored snapshot may have changed the timing
         transport = Transport(
             self._config,
@@ -336,7 +344,7 @@ class RaftEngine:
         self._update_transport_peers(core, transport)
         check_task = loop.create_task(self._takeover_check.run(lambda: core.competitors.takeover_check_age))
         try:
-            await transport.start()
+            await transport.start(self._shared_ports)
             self._schedule_advance()
             await self._failure
         finally:

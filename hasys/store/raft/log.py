@@ -175,6 +175,11 @@ class LogCompactor:
         self._get_catch_up_positions = get_catch_up_positions
         self._builder: Iterator[None] | None = None
 
+    def keep_log_short(self) -> None:
+        """Take snapshots about ten times as often, and keep fewer entries before them."""
+        self.threshold_bytes, self.threshold_entries = 512 * 1024, 1_000
+        self.keep_entries, self.keep_bytes = 100, 128 * 1024
+
     @property
     def is_running(self) -> bool:
         return self._builder is not None

@@ -152,7 +152,7 @@ def test_units_are_rewritten_and_each_process_restarts_separately(
     )
     waited: list[str] = []
     monkeypatch.setattr(RestartPreconditions, "wait", lambda self, role: waited.append(role))
-    monkeypatch.setattr(post_upgrade_process_restarter, "_verify_installation", lambda: None)
+    monkeypatch.setattr(post_upgrade_process_restarter, "verify_installation", lambda: None)
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
 
     calls_during_stand_in: list[str] = []
@@ -277,13 +277,13 @@ def test_version_that_cannot_read_the_data_is_refused(
 
 @pytest.mark.slow
 def test_installation_is_verified_before_any_process_stops(monkeypatch: pytest.MonkeyPatch) -> None:
-    post_upgrade_process_restarter._verify_installation()
+    post_upgrade_process_restarter.verify_installation()
     monkeypatch.setattr(post_upgrade_process_restarter, "_IMPORT_CHECK_SCRIPT", "import hasys.nowhere")
     with pytest.raises(
         Refused,
         match=pattern("renew.installation_broken", output="ModuleNotFoundError: No module named 'hasys.nowhere'"),
     ):
-        post_upgrade_process_restarter._verify_installation()
+        post_upgrade_process_restarter.verify_installation()
 
 
 @pytest.fixture
@@ -302,7 +302,7 @@ def test_needed_restarts_only_processes_older_than_installed_version(
 ) -> None:
     """An interrupted upgrade resumes where it stopped, and a completed upgrade does nothing."""
     monkeypatch.setattr(RestartPreconditions, "wait", lambda self, role: None)
-    monkeypatch.setattr(post_upgrade_process_restarter, "_verify_installation", lambda: None)
+    monkeypatch.setattr(post_upgrade_process_restarter, "verify_installation", lambda: None)
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
     args = ["renew", "--unit-dir", unit_dir, "--needed", "-o", "json", *(["--dry-run"] if dry else [])]
 

@@ -239,3 +239,12 @@ def test_lasting_path_loss_is_reported_with_its_start_time() -> None:
     paths.update({"n1": lost_paths(), "n2": lost_paths("w", networks=(0,), sizes=(True,))}, 13.0)
     assert list(paths.iter_paths_from_node("n1")) == []
     assert [(view.node, view.large) for view in paths.iter_paths_from_node("n2")] == [("w", True)]
+
+
+@pytest.mark.parametrize(
+    ("reports", "better"), [(HEALTHY, "n1"), ({"n1": lost_paths("n2"), "n2": lost_paths("n1")}, None)]
+)
+def test_shared_witness_leads_only_while_no_node_is_as_well_connected(
+    reports: dict[str, PathReport], better: str | None
+) -> None:
+    assert find_better_leader("w", {"n1", "n2"}, reports, MEMBERS, prefer_nodes=True) == better
