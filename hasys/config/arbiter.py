@@ -134,28 +134,3 @@ def parse_credentials(content: bytes, source: object) -> tuple[str, str]:
             )
         )
     return keys[0][0], keys[1][0]
-
-
-def describe_assumption(kind: str) -> str:
-    """Return the property of the storage on which the guarantee of at most one Active rests."""
-    return {
-        DISK: msg(
-            "arbiter_assumption.disk",
-            "the shared disk shows every completed write to both nodes, and executes no write after a node's reset",
-        ),
-        NFS: msg(
-            "arbiter_assumption.nfs",
-            "the NFS server shows every completed write to both nodes and never loses one (sync export, no cache or "
-            "asynchronous replica)",
-        ),
-        SMB: msg(
-            "arbiter_assumption.smb",
-            "the SMB server shows every completed write to both nodes and never loses one (strict sync, no cache or "
-            "asynchronous replica)",
-        ),
-        S3: msg(
-            "arbiter_assumption.s3",
-            "the bucket shows every completed write to both nodes, never loses one, and enforces If-Match (no cache "
-            "or asynchronous replica)",
-        ),
-    }[kind]

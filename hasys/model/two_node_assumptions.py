@@ -14,15 +14,39 @@ _ASSUMPTIONS = {
     ),
     "alone-allowed": msg("assumption.alone_allowed", "the link between the nodes never fails"),
 }
+_ARBITER_ASSUMPTIONS = {
+    "disk": msg(
+        "arbiter_assumption.disk",
+        "the shared disk shows every completed write to both nodes, and executes no write after a node's reset",
+    ),
+    "nfs": msg(
+        "arbiter_assumption.nfs",
+        "the NFS server shows every completed write to both nodes and never loses one (sync export, no cache or "
+        "asynchronous replica)",
+    ),
+    "smb": msg(
+        "arbiter_assumption.smb",
+        "the SMB server shows every completed write to both nodes and never loses one (strict sync, no cache or "
+        "asynchronous replica)",
+    ),
+    "s3": msg(
+        "arbiter_assumption.s3",
+        "the bucket shows every completed write to both nodes, never loses one, and enforces If-Match (no cache "
+        "or asynchronous replica)",
+    ),
+}
 
 
-def assumption_of(policy: str) -> str:
-    """Return the assumption of a two-node policy. It is "" for ``safe`` and for a majority, which need none."""
-    return _ASSUMPTIONS.get(policy, "")
+def assumption_of(policy: str, arbiter: str = "") -> str:
+    """Return the assumption of a two-node policy. It is "" for ``safe`` and for a majority, which need none.
+
+    ``arbiter`` is the kind of the arbiter's storage, which a server of an earlier version does not report.
+    """
+    return _ARBITER_ASSUMPTIONS.get(arbiter) or _ASSUMPTIONS.get(policy, "")
 
 
-def describe_assumption(policy: str) -> str:
+def describe_assumption(policy: str, arbiter: str = "") -> str:
     """Return a line that names the policy and its assumption, or "" if there is no assumption."""
-    if not (assumption := assumption_of(policy)):
+    if not (assumption := assumption_of(policy, arbiter)):
         return ""
     return msg("assumption.line", "policy {policy} assumes: {assumption}", policy=policy, assumption=assumption)

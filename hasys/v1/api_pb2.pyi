@@ -1606,6 +1606,7 @@ class ClusterView(_message.Message):
     MEMBER_FIELD_NUMBER: _builtins.int
     DETECTION_FIELD_NUMBER: _builtins.int
     DETECTION_TIME_FIELD_NUMBER: _builtins.int
+    ARBITER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     leader: _builtins.str
     term: _builtins.int
@@ -1628,6 +1629,8 @@ class ClusterView(_message.Message):
     """
     member: _builtins.str
     """Without a majority: the responding member, if `GroupView.held_by` is complete for it. Otherwise empty."""
+    arbiter: _builtins.str
+    """Under the policy `arbiter`, the kind of its storage: disk, nfs, smb or s3."""
     @_builtins.property
     def failover_bound(self) -> _duration_pb2.Duration: ...
     @_builtins.property
@@ -1672,10 +1675,11 @@ class ClusterView(_message.Message):
         member: _builtins.str = ...,
         detection: _objects_pb2.Detection | None = ...,
         detection_time: _duration_pb2.Duration | None = ...,
+        arbiter: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "silent", b"silent", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arbiter", b"arbiter", "behind", b"behind", "commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -69,7 +69,7 @@ def _cluster_json(cluster: api.ClusterView) -> dict[str, Any]:
             "heir",
             "behind",
         ),
-        "assumption": assumption_of(cluster.policy),
+        "assumption": assumption_of(cluster.policy, cluster.arbiter),
         "failoverBound": format_failover_bound(cluster),
         "detection": {
             "interval": format_duration(cluster.detection.interval) if cluster.HasField("detection") else "",

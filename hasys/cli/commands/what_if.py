@@ -56,21 +56,21 @@ def what_if(node: str, interface: str, site: bool, output: str) -> None:
             )
         )
 
-    async def forecast(cluster: ClusterClient) -> tuple[str, list[tuple[str, api.WhatIfResponse]]]:
+    async def forecast(cluster: ClusterClient) -> tuple[api.ClusterView, list[tuple[str, api.WhatIfResponse]]]:
         status = await cluster.status()
-        return status.cluster.policy, await _forecast_failures(cluster, status, node, interface, site=site)
+        return status.cluster, await _forecast_failures(cluster, status, node, interface, site=site)
 
-    policy, responses = run_with_client(forecast)
+    view, responses = run_with_client(forecast)
     if output == "json":
         forecasts = [(name, [_forecast_json(group) for group in response.groups]) for name, response in responses]
-        shared = {"interface": interface, "assumption": assumption_of(policy)}
+        shared = {"interface": interface, "assumption": assumption_of(view.policy, view.arbiter)}
         print_json([{"lost": name, **shared, "groups": groups} for name, groups in forecasts])
         return
     rows = [row for name, response in responses for row in _failure_rows(f"{name} {interface}".rstrip(), response)]
     print_table(("LOST", *_COLUMNS), rows)
-    if assumption := describe_assumption(policy):
+    if assumption := describe_assumption(view.policy, view.arbiter):
         print_message(assumption)
-    if policy == GATEWAY:
+    if view.policy == GATEWAY:
         print_message(
             msg(
                 "cli_what_if.gateway_limit",

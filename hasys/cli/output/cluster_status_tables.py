@@ -58,7 +58,7 @@ def render_status(
     """
     nodes = [_node_row(node, has_leader=bool(status.cluster.leader)) for node in status.nodes]
     parts: list[object] = [_cluster_summary(status.cluster)]
-    if assumption := describe_assumption(status.cluster.policy):
+    if assumption := describe_assumption(status.cluster.policy, status.cluster.arbiter):
         parts += [_translated_text(assumption, style="dim")]
     parts += [Text()]
     parts += [make_table(("NODE", "ROLE", "STATE", "LEASE", "GUARD", "VERSION", "MESSAGE"), nodes)]

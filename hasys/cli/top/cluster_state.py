@@ -184,7 +184,7 @@ def _event_rows(snapshot: ClusterSnapshot) -> list[Row]:
 
 def format_assumption(snapshot: ClusterSnapshot) -> str:
     """Return the line below the headline, which names the assumption of a two-node policy, or ""."""
-    return describe_assumption(snapshot.status.cluster.policy)
+    return describe_assumption(snapshot.status.cluster.policy, snapshot.status.cluster.arbiter)
 
 
 def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:

@@ -156,6 +156,7 @@ class StatusBuilder:
             profile=cluster.spec.profile if cluster else self._config.profile,
             time=protobuf_time_conversion.now(),
             policy=self._config.policy,
+            arbiter=self._config.arbiter.kind if self._config.arbiter else "",
             commits=self.commits.view() if view is not None else None,
             silent=_rounded_duration(status.leaderless_seconds) if status.leaderless_seconds else None,
             home=self._machine.primary_site,

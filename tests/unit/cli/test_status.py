@@ -82,6 +82,13 @@ def test_assumption_of_two_node_policy_is_shown(hasys: Run, cluster: FakeCluster
     assert has_message(" ".join(hasys("status").stdout.split()), "assumption.line", assumption=assumption)
 
 
+@pytest.mark.parametrize("kind", ["disk", "nfs", "smb", "s3"])
+def test_assumption_of_arbiter_depends_on_its_storage(hasys: Run, cluster: FakeCluster, kind: str) -> None:
+    cluster.view = contract_view()
+    cluster.view.cluster.policy, cluster.view.cluster.arbiter = "arbiter", kind
+    assert has_message(" ".join(hasys("status").stdout.split()), f"arbiter_assumption.{kind}")
+
+
 @proves("A30")
 def test_lost_safety_and_redundancy_are_spelled_out(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = contract_view()
