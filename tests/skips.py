@@ -13,6 +13,7 @@ import pytest
 
 ALLOWED_SKIPS = {
     "tests/e2e/arbiter/test_real_servers.py::test_s3": "It needs SeaweedFS, which Debian does not package.",
+    "tests/e2e/arbiter/test_late_put.py::*": "It needs SeaweedFS too.",
     "tests/e2e/browser/test_manual.py::*": "It writes the manual's screenshots, which only 'make pictures' requests.",
     "tests/e2e/etcd/test_etcd_separate_network.py::*two members-silently?": (
         "Two members cannot tell which of them is cut off."

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 from abc import ABC, abstractmethod
+from pathlib import Path
 
 from hasys.lab.lab import Lab  # noqa: TID251  # The servers hold no resource of a group.
 from hasys.lab.machine import Spec
@@ -117,15 +119,8 @@ class SeaweedServer(NamespaceServer):
 
     def _start(self) -> None:
         disk, program = self.machine.disk, shutil.which(self.PROGRAM)
-        credentials = [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}]
-        identity = {"name": "hasys", "credentials": credentials, "actions": ["Read", "Write", "List"]}
-        (disk / "s3.json").write_text(json.dumps({"identities": [identity]}))
-        options = (
-            f"-dir={disk} -ip={ADDRESS} -master.telemetry=false -master.volumeSizeLimitMB=64 -volume.max=20 "
-            f"-volume.minFreeSpace=10MiB -filer.localSocket=/run/filer -s3 -s3.config={disk}/s3.json "
-            "-s3.localSocket=/run/s3"
-        )
-        self.machine.spawn("sh", "-c", f"cd {disk}; exec {program} server {options} >>{self.machine.log} 2>&1")
+        command = shlex.join(seaweed_command(disk, ADDRESS, Path("/run")))
+        self.machine.spawn("sh", "-c", f"cd {disk}; exec {command} >>{self.machine.log} 2>&1")
         self._wait_success(f"curl -sf -F file=@{disk}/s3.json http://{ADDRESS}:8888/ready/")
         self.machine.run(str(program), "shell", f"-master={ADDRESS}:9333", feed=f"s3.bucket.create -name {BUCKET}\n")
         # The second write after a start can block for over ten seconds, until the server's lock manager is ready.
@@ -134,3 +129,17 @@ class SeaweedServer(NamespaceServer):
             f"-H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' {S3_ENDPOINT}/{BUCKET}/ready"
         )
         self._wait_success("; ".join([put] * 3))
+
+
+def seaweed_command(directory: Path, address: str, socket_dir: Path | None = None) -> list[str]:
+    """Write the server's identities into its data directory, and return the command that runs it."""
+    credentials = [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}]
+    identity = {"name": "hasys", "credentials": credentials, "actions": ["Read", "Write", "List"]}
+    (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    socket_dir = socket_dir or directory
+    return [
+        str(shutil.which(SeaweedServer.PROGRAM)), "server", f"-dir={directory}", f"-ip={address}",
+        "-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-volume.max=20", "-volume.minFreeSpace=10MiB",
+        f"-filer.localSocket={socket_dir}/filer.sock", "-s3", f"-s3.config={directory}/s3.json",
+        f"-s3.localSocket={socket_dir}/s3.sock", "-s3.port.iceberg=0", f"-ip.bind={address}",
+    ]  # fmt: skip
