@@ -35,7 +35,9 @@ def replace_node(
     assert f"replaced {node}" in pair.finish_replacement(process)
     pair.wait_in_sync(peer_of(node))
     outage = probe.outage(began)
-    print(f"address: {outage}\ncommits: {pair.writer and pair.writer.outage(began)}\nbegan: {began}")
+    commits = pair.writer.outage(began).longest if pair.writer is not None else 0.0
+    writes = pair.longest_write_pause(began)
+    print(f"longest pauses: address {outage.longest:.3f} s, directory {writes:.3f} s, database {commits:.3f} s")
     assert outage.felt <= MAX_OUTAGE_SECONDS
     assert service_processes(survivor) == programs
     pair.assert_nothing_lost(node)

@@ -8,6 +8,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from hasys.lab.cluster import hasys_command
 from hasys.lab.database import Writer
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
+from hasys.reconciler.replicas import two_node_record_file
 from tests.support.databases import postgresql_versions
 from tests.support.lab import replicated_directory
 from tests.support.lab.commands import CommandResult, run_hasys, start_at_boot
@@ -80,15 +82,34 @@ class Pair:
             groups = [g for g in status["groups"] if (g["phase"], g.get("active")) == ("Running", active)]
             if not status["cluster"]["quorum"] or len(groups) < len(self.groups):
                 return False
-            if status["cluster"]["policy"] != "safe":
-                return all(group["redundant"] for group in groups)
-            records = json.loads(self.check(active, "get", "group", "-o", "json"))
-            text = json.dumps(records)
-            states = [entry["state"] for g in groups for r in g["resources"] for entry in r.get("copies", ())]
-            return "InStep" in states and (not self.has_database or f'"partner": "{peer_of(active)}"' in text)
+            # After a reboot, the store can still have the records from before the failure.
+            replicas = {c["node"]: c["state"] for g in groups for r in g["resources"] for c in r.get("copies", ())}
+            return (
+                (status["cluster"]["policy"] == "safe" or all(group["redundant"] for group in groups))
+                and replicas == {active: "Writing", peer_of(active): "InStep"}
+                and (not self.has_database or self._database_roles() == {(active, peer_of(active))})
+            )
 
         self.wait_for_clients()
         self.wait(is_in_sync, f"all groups to run on {active} and to be in sync")
+
+    def _database_roles(self) -> set[tuple[str, str]]:
+        """Return the primary and the synchronous standby according to each node's own record."""
+        files = (next(self.home(m).glob("*/data/replica-record.*.json"), Path()) for m in self.machines.values())
+        return {(local.record.primary, local.record.partner) for local in map(two_node_record_file.read, files)}
+
+    def start_directory_client(self) -> None:
+        """Start the client of ``shop``, which also records the time of each acknowledgement."""
+        ack = "print(number, flush=True)"
+        script = replicated_directory.CLIENT_SCRIPT.replace(ack, f"{ack}; print(time.monotonic(), file=sys.stderr)")
+        self.shop.ack_log.touch()
+        redirected = f'exec "$@" >{self.shop.ack_log} 2>{self.shop.ack_log}.times'
+        self.lab.client.spawn("sh", "-c", redirected, "sh", "python3", "-c", script, "0", SHOP_ADDRESS)
+
+    def longest_write_pause(self, since: float) -> float:
+        """Return the longest time between two acknowledged writes to the directory."""
+        lines = Path(f"{self.shop.ack_log}.times").read_text().splitlines()[:-1]
+        return max(later - earlier for earlier, later in pairwise(map(float, lines)) if later > since)
 
     def lose(self, node: str) -> None:
         """Power a node off, and wait until its peer serves every group."""
@@ -200,6 +221,6 @@ def running_pair(
             cluster.wait_running("db", timeout=WAIT_SECONDS)
             pair.writer = Writer(lab, DATABASE_ADDRESS, first.disk / ".pgpass")
         cluster.wait_running("shop", timeout=WAIT_SECONDS)
-        pair.shop.start_client()
+        pair.start_directory_client()
         pair.wait_in_sync("n1")
         yield pair
