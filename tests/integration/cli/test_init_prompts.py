@@ -9,7 +9,7 @@ import pytest
 
 from hasys.api.schema.manifest import load
 from hasys.config import node_yaml_parser as node_config
-from tests.support.arbiter.bucket_mock import write_credentials
+from tests.support.arbiter.bucket_mock import BucketMock, serving, write_credentials
 from tests.support.cli.fake_systemctl import FakeSystemctl
 from tests.support.cli.fixtures import Run
 from tests.support.cli.terminal import Terminal
@@ -59,15 +59,16 @@ def test_two_nodes_without_witness_get_safe_policy(hasys: Run, tmp_path: Path) -
 @pytest.mark.usefixtures("terminal")
 def test_arbiter_in_bucket_prompts_for_endpoint_and_credentials(hasys: Run, tmp_path: Path) -> None:
     out, keys = tmp_path / "shop", write_credentials(tmp_path / "keys")
-    text = _answers(
-        "shop", "2", "n1", "192.0.2.1", "", "n2", "192.0.2.2", "", "n", "arbiter", "nas:/x", "s3://locks", "s3.example",
-        "https://s3.example", tmp_path / "absent", keys, "default", "", out, "y",
-    )  # fmt: skip
-    result = hasys("init", text=text)
+    with serving(BucketMock()) as server:
+        text = _answers(
+            "shop", "2", "n1", "10.0.0.1", "", "n2", "10.0.0.2", "", "n", "arbiter", "nas:/x", "s3://locks", "host",
+            server.endpoint, tmp_path / "absent", keys, "default", "", out, "y",
+        )  # fmt: skip
+        result = hasys("init", text=text)
     assert result.exit_code == 0, result.output
     assert has_message(result.output, "arbiter_location.remote_path")
     assert has_message(result.output, "arbiter_location.invalid_endpoint")
-    assert str(node_config.load(out / "n2").arbiter) == "s3://locks?endpoint=https://s3.example&region=us-east-1"
+    assert str(node_config.load(out / "n2").arbiter) == f"s3://locks?endpoint={server.endpoint}&region=us-east-1"
     assert (out / "n2" / "arbiter.secret").exists()
 
 
