@@ -64,6 +64,13 @@ def test_gateway_policy_uses_default_gateway_and_requires_confirmation(site: Sit
     assert load(site.out / "n2").router == ROUTER
 
 
+@pytest.mark.deep
+def test_script_without_policy_gets_recommendation_and_policy_safe(site: Site) -> None:
+    result = site.init("--start")
+    assert has_message(result.out, "router_setup.recommended"), result.err
+    assert load(site.out / "n1").policy == "safe"
+
+
 def test_virtual_router_is_refused(site: Site) -> None:
     site.router.set_mac("00:00:0c:07:ac:01")
     result = site.init(*GATEWAY_OPTIONS)
