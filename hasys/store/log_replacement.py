@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from itertools import count
 
 from hasys.config import Member, NodeConfig
+from hasys.config.replacement_request import REQUEST_FILE
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.store import backup_restore
@@ -89,6 +90,7 @@ def _write_transition(config: NodeConfig, directory: LogDirectory, transition: p
     stamp = time.strftime("before-restore-%Y%m%d-%H%M%S", time.gmtime())
     names = (f"{stamp}-{number}" for number in count(1))
     transition.name = next(name for name in names if not any(config.data_dir.glob(f"*.{name}")))
+    (config.data_dir / REQUEST_FILE).unlink(missing_ok=True)  # The store would apply it to the restored log.
     tokens = config.ownership_tokens_path
     if tokens.exists():  # They would let this node run a group of the old generation without quorum.
         tokens.rename(tokens.with_name(f"{tokens.name}.{transition.name}"))

@@ -369,6 +369,15 @@ async def recreate_member_dir(name: str) -> None:
             alive = {node.name for node in (await client.status()).nodes if node.state in ("Ready", "Drained")}
         except Unavailable:  # A new cluster has no leader until this member is up.
             local_config = load_local_member(current_cluster_dir())
+            if local_config.policy and local_config.object_cache_file.exists():  # Only a leader could admit the member.
+                raise Refused(
+                    msg(
+                        "cli_member.invite_without_quorum",
+                        "a two-node cluster without quorum cannot admit an empty machine; run 'hasys member replace "
+                        "{node} {node} --address ADDR' instead",
+                        node=name,
+                    )
+                ) from None
             views = [api.MemberView(name=m.name, **_member_fields(m)) for m in local_config.members]
             membership = api.ListMembersResponse(cluster_id=local_config.cluster_id, members=views)
             alive = {

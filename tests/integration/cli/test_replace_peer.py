@@ -78,6 +78,8 @@ def test_peer_is_replaced_only_when_it_is_off_and_cannot_return(survivor: Surviv
     cluster.kill("old")
     assert has_message(survivor.replace("new", "--yes", names=("n2", "n3")).stderr, "peer_replacement.same_name")
     assert has_message(survivor.replace("new").stderr, "cli_failover.not_confirmed")
+    (tmp_path / "n1" / "n1" / "data" / "last-known").touch()  # The agent writes this file once there is a leader.
+    assert has_message(cluster.run("invite", "n2").stderr, "cli_member.invite_without_quorum")
     assert read_key_generation(tmp_path / "n1" / "n1" / "node.crt") == 0
 
     survivor.join("new", survivor.replace("new", "--yes", "--timeout", "1ms").stdout)
@@ -89,6 +91,13 @@ def test_peer_is_replaced_only_when_it_is_off_and_cannot_return(survivor: Surviv
     cluster.wait_until((tmp_path / "old" / "n2" / "data" / "replaced").exists, "the old machine knows")
     stale = survivor.hasys("--context", tmp_path / "old" / "client", "member", "list")
     assert has_message(stale.stderr, "authentication.replaced_server")
+    cluster.processes.pop("old").wait()
+    old_settings = tmp_path / "old" / "n2" / "node.yaml"
+    assert has_message(
+        survivor.hasys("doctor", "--config", old_settings, "-o", "json").stdout, "key_generation.replaced"
+    )
+    left = survivor.hasys("leave", "--config", old_settings, "--yes")
+    assert left.exit_code == 0, left.output
 
     cluster.run_ok(
         "cert", "renew", tmp_path / "new" / "n2", tmp_path / "new" / "client", "--ca", tmp_path / "n1" / "ca"
