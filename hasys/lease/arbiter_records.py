@@ -107,6 +107,8 @@ class RecordRounds:
         self._node, self._peer, self._areas = node, peer, areas
         self.detector = StaleReadDetector()
         self._version = self._seen = 0
+        self._issued = 0
+        """The highest version that this process has begun to write. It repeats a version until that is complete."""
         self._completed = 0
         """The last version that this process has written to every area, or 0."""
         self._tag = ""
@@ -137,6 +139,7 @@ class RecordRounds:
 
     def _write(self, block: ClaimBlock) -> Requests[None]:
         record = Record(self._version + 1, self._seen, self.detector.is_stale, block)
+        self._issued = record.version
         for area in range(self._areas):
             self._tag = yield Write(record, area, self._tag)
         self._version = self._completed = record.version
@@ -148,7 +151,8 @@ class RecordRounds:
         stored_version = own.version if own else 0
         if stored_version < self._completed:  # The storage has lost a write.
             self._completed = 0
-        self._version = max(self._version, stored_version)
+        if stored_version > self._issued:  # An earlier process wrote it.
+            self._version = self._issued = stored_version
         self._seen = peer.version if peer else 0
         self.detector.observe(self._completed, peer)
         return DiskRound(written, started, own.block if own else None, peer.block if peer else None)
