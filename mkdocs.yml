@@ -68,6 +68,7 @@ nav:
           - guides/two-nodes.md
           - guides/gateway.md
           - guides/arbiter.md
+          - guides/two-nodes-changes.md
           - guides/two-nodes-replace.md
           - guides/failure-detection.md
           - guides/fencing.md
@@ -232,6 +233,7 @@ nav:
           - development/decisions/0043-postgresql-configuration-in-the-wal.md
           - development/decisions/0044-postgresql-restore-beside-the-database.md
           - development/decisions/0045-postgresql-major-upgrade.md
+          - development/decisions/0049-policy-and-member-changes.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

@@ -323,6 +323,12 @@ COMMANDS = {
         msg("help_summary.member", "List, add, remove and replace cluster members."),
         _MACHINES,
     ),
+    "policy": LazyCommand(
+        "hasys.cli.commands.policy",
+        "policy",
+        msg("help_summary.policy", "Show and change the policy of a two-node cluster."),
+        _MACHINES,
+    ),
     "invite": LazyCommand(
         "hasys.cli.commands.invite",
         "invite",

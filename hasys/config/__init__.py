@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.config.arbiter import ArbiterLocation
+from hasys.config.policy_mode import MODE_FILE, Mode, StepNumber
 from hasys.model.coded_messages import msg
 from hasys.model.detection import Detection
 from hasys.model.errors import Refused
@@ -202,6 +203,12 @@ class NodeConfig:
     """Under the arbiter policy, the storage that both nodes write to."""
     router: str = ""
     """Under the gateway policy, the IPv4 address of the router through which both guards send their heartbeats."""
+    changed_mode: Mode | None = None
+    """The mode from :attr:`mode_file`, to which the fields above conform, or None if there is no such file."""
+    replaced_policy: str = ""
+    """With ``changed_mode``, the policy that node.yaml itself names."""
+    policy_step: StepNumber = StepNumber()  # noqa: RUF009  # immutable
+    """The step of a policy change with which the node entered that mode."""
     common_start: BootCommand | None = None
     common_stop: NodeCommand | None = None
     """The command that runs when this node shuts down gracefully, after its groups have left."""
@@ -224,6 +231,21 @@ class NodeConfig:
     """The setting from which ``hasys init`` derived ``timing``. It is only copied to a new Cluster object."""
     etcd: EtcdConfig | None = None
     """The etcd that stores the state, or None if the members store it themselves."""
+
+    @property
+    def mode(self) -> Mode:
+        """The rules that this node followed when its settings were loaded."""
+        return self.changed_mode or Mode(self.policy)
+
+    @property
+    def initial_policy(self) -> str:
+        """The policy of the cluster for as long as its state records no change."""
+        return self.policy if self.changed_mode is None else self.replaced_policy
+
+    @property
+    def mode_file(self) -> Path:
+        """The file that overrides the policy in node.yaml after a change (:mod:`hasys.config.policy_mode_file`)."""
+        return self.data_dir / MODE_FILE
 
     @property
     def me(self) -> Member:

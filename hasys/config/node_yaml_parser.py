@@ -6,6 +6,7 @@ import ipaddress
 import math
 import re
 from collections.abc import Collection
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +35,8 @@ from hasys.config import (
     router_address_error,
 )
 from hasys.config.arbiter import ArbiterLocation, parse_location
+from hasys.config.policy_mode import MODE_FILE, SETTING_KEYS, Mode
+from hasys.config.policy_mode_file import SavedMode
 from hasys.model import telemetry_config
 from hasys.model.coded_messages import concat, msg
 from hasys.model.detection import Detection
@@ -65,8 +68,11 @@ def read_yaml(text: str) -> Any:
         raise yaml.YAMLError(str(e)) from None
 
 
-def load(path: Path | str) -> NodeConfig:
-    """Read and validate node.yaml. Raise :class:`ConfigRefused` with the file, the field and the fix in one line."""
+def load(path: Path | str, saved: SavedMode | None = None) -> NodeConfig:
+    """Read and validate node.yaml. Raise :class:`ConfigRefused` with the file, the field and the fix in one line.
+
+    The policy is the one in ``saved``, or else in the node's mode file if that exists.
+    """
     path = Path(path)
     if path.is_dir():
         path = path / "node.yaml"
@@ -95,7 +101,26 @@ def load(path: Path | str) -> NodeConfig:
                 error=str(getattr(e, "problem", e)),
             )
         ) from None
-    return _ConfigParser(path.resolve(), raw).config()
+    parser = _ConfigParser(path.resolve(), raw)
+    saved = saved or SavedMode.read(parser.parse_file_path(raw, "dataDir", "dataDir", "data") / MODE_FILE)
+    if saved is None:
+        return parser.config()
+    parser.members()  # The mode relies on a valid list.
+    config = _ConfigParser(path.resolve(), saved.apply_to(raw)).config()
+    return replace(
+        config, changed_mode=saved.mode, replaced_policy=str(raw.get("policy", "")), policy_step=saved.number
+    )
+
+
+def check_mode(mode: Mode, pair: tuple[Member, ...]) -> None:
+    """Raise :class:`ConfigRefused` unless the node.yaml of these two nodes could have this policy and its settings."""
+    parser = _ConfigParser(Path("node.yaml"), {"policy": mode.policy})
+    for key in [*sorted(mode.settings.keys() - SETTING_KEYS), *["stage"] * bool(mode.stage)]:
+        parser.refuse(key[:80], msg("node_config.unknown_member_field", "unknown field"))
+    parser.raw |= mode.settings
+    parser.policy(pair)
+    parser.parse_arbiter()
+    parser.parse_router(pair)
 
 
 _SIZE = re.compile(r"(\d{1,6})(KiB|MiB)")

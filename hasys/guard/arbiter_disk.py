@@ -19,7 +19,7 @@ import os
 import struct
 import zlib
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -264,10 +264,13 @@ class DiskRoundRunner:
         try:
             return self._run_round(block)
         except (OSError, Refused) as e:
-            device, self._device = self._device, None  # Never reuse the descriptor, even if closing it fails.
-            if device is not None:
-                device.close()
+            self.close()
             return e if isinstance(e, Refused) else Refused(concat(self._slot.path, ": ", e.strerror))
+
+    def close(self) -> None:
+        device, self._device = self._device, None  # Never reuse the descriptor, even if closing it fails.
+        if device is not None:
+            device.close()
 
     def _run_round(self, block: ClaimBlock | None) -> DiskRound:
         if self._device is None:
@@ -310,10 +313,26 @@ class Arbiter:
         """The timer of the next round, or None while a round is in progress."""
         self._is_round_urgent = False
         self._peer_unseen_since: float | None = None
+        self._is_stopped = False
 
     def start(self) -> None:
         self._start_round()
         self._loop.call_at(self._round_started + self._round_interval, self._report_overdue_round)
+
+    def stop(self) -> None:
+        """Withdraw all claims and stop using the arbiter, because the node has left the policy."""
+        self._is_stopped = True
+        if (block := self.locks.claim_table.next_claims_to_write()) is not None:
+            self._worker.submit(replace(block, claims={}), lambda _: None)
+        self._worker.close()
+
+    @property
+    def arming_obstacle(self) -> str:
+        """Why takeovers cannot rely on this arbiter yet, or ""."""
+        table = self.locks.claim_table
+        if self.error or (self.locks.up_to_date and all(map(table.is_lock_held, self.locks.holder.tokens()))):
+            return self.error
+        return msg("arbiter_disk.peer_not_seen", "arbiter: the other node's writes have not appeared there")
 
     def to_json(self) -> dict[str, Any]:
         """Return the status: this node's claims, and whether it is up to date enough to take anything over."""
@@ -359,6 +378,8 @@ class Arbiter:
 
         The next round starts only after that one has finished.
         """
+        if self._is_stopped:
+            return
         now = self._loop.now()
         if now - self._round_started > self.locks.claim_table.lifetime:
             self.error = msg("arbiter_disk.not_responding", "arbiter: the storage is not responding")
@@ -388,5 +409,7 @@ class Arbiter:
         return msg("arbiter_disk.peer_not_seen", "arbiter: the other node's writes have not appeared there")
 
     def _start_round(self) -> None:
+        if self._is_stopped:
+            return
         self._round_started, self._next_round, self._is_round_urgent = self._loop.now(), None, False
         self._worker.submit(self.locks.next_claims_to_write(self._round_started), self._on_round_done)

@@ -12,6 +12,8 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
+from hasys.config import SAFE, NodeConfig
+from hasys.config.policy_mode import Mode, StepNumber
 from hasys.guard import clone_detection, two_node_takeover, undelivered_reports
 from hasys.guard.address_filter import FilterError
 from hasys.guard.address_filter_controller import FilterController
@@ -23,7 +25,7 @@ from hasys.guard.fence import FenceJob, describe_leftover, present_entries
 from hasys.guard.fence_plan_entries import Address, AnyAddress, RelayEntry
 from hasys.guard.fence_tracker import FenceTracker
 from hasys.guard.gateway import Gateway
-from hasys.guard.injected_dependencies import GuardDependencies
+from hasys.guard.injected_dependencies import GuardDependencies, PolicySource
 from hasys.guard.ownership_tokens import TokenStore
 from hasys.guard.protocol import Plan, StoreEndpoint
 from hasys.guard.quorum_override import OverrideManager
@@ -65,21 +67,14 @@ class Guard:
         self.state = GuardState(persistent, deps.state_file, self.crash_log.write_state_if_changed)
         self.filters = FilterController(deps, self.state)
         self.overrides = OverrideManager(self.state, holder, deps.push)
-        locks = None if deps.arbiter is None else ArbiterLocks(holder, up_to_date=persistent.up_to_date)
-        self.takeover = TwoNodeTakeover(self.state, holder, locks, deps.gateway.rights if deps.gateway else None)
         self.fences = FenceTracker(
             deps, self.state, fence_jobs, self.crash_log, self.overrides, self._block_groups, self._on_fenced
         )  # fmt: skip
         self.store_prober = StoreProber(deps, self.state)
         self.tokens: TokenStore | None = None
-        if deps.token_writer is not None:
-            self.tokens = TokenStore(self.state, holder, deps.token_writer, loop, self.tick)
-        self.arbiter: Arbiter | None = None
-        if deps.arbiter is not None and locks is not None:
-            self.arbiter = Arbiter(locks, deps.arbiter, loop, self._on_arbiter_round)
-        self.gateway: Gateway | None = None
-        if deps.gateway is not None:
-            self.gateway = Gateway(deps.gateway, deps.sockets, loop, self.counts, self._on_gateway_step)
+        self._create_policy_components()
+        self._is_loading_policy, self._policy_error = False, ""
+        self._is_polling_takeover = False
         self.agent_connected = False
         self.agent_seen_at = deps.clock()
         """When the agent last showed that it is responsive."""
@@ -102,11 +97,7 @@ class Guard:
         self.overrides.end_expired_on_startup()
         if self.tokens is not None:
             self.tokens.start()
-        if self.deps.prober is not None:
-            self._clone_detector = CloneDetector(
-                self.state, self.deps.holder, self.deps.prober, self.deps.peer_addresses
-            )
-            self._check_for_clones(self._clone_detector)
+        self._start_clone_detection()
         for stored in tuple(self.persistent_state.plans.values()):
             if not stored.permitted:
                 plan = stored.plan
@@ -121,14 +112,8 @@ class Guard:
         self.tick()
         self._reconcile_filters_periodically()
         self._ping_agent()
-        self.takeover.on_peer_contact(self.now())
-        if self.deps.holder.policy != MAJORITY:
-            self._poll_takeover()
         self.store_prober.start()
-        if self.arbiter is not None:
-            self.arbiter.start()
-        if self.gateway is not None:
-            self.gateway.start()
+        self._start_takeover_policy()
 
     def now(self) -> float:
         return self.deps.clock()
@@ -227,6 +212,81 @@ class Guard:
             self.networks = faults
             self.deps.holder.schedule.expedite(self.now())
             self.tick()
+
+    # ---- The two-node policy
+    def _create_policy_components(self) -> None:
+        deps, holder, loop = self.deps, self.deps.holder, self.deps.loop
+        locks = None if deps.arbiter is None else ArbiterLocks(holder, up_to_date=self.persistent_state.up_to_date)
+        self.takeover = TwoNodeTakeover(self.state, holder, locks, deps.gateway.rights if deps.gateway else None)
+        if deps.token_writer is not None and self.tokens is None:
+            self.tokens = TokenStore(self.state, holder, deps.token_writer, loop, self.tick)
+        self.arbiter: Arbiter | None = None
+        if deps.arbiter is not None and locks is not None:
+            self.arbiter = Arbiter(locks, deps.arbiter, loop, self._on_arbiter_round)
+        self.gateway: Gateway | None = None
+        if deps.gateway is not None:
+            self.gateway = Gateway(deps.gateway, deps.sockets, loop, self.counts, self._on_gateway_step)
+
+    def _start_clone_detection(self) -> None:
+        deps = self.deps
+        self._clone_detector, self.state.problems["duplicate"] = None, ""
+        deps.holder.contested = deps.holder.unprobed = frozenset()
+        if deps.prober is not None:
+            self._clone_detector = CloneDetector(self.state, deps.holder, deps.prober, deps.peer_addresses)
+            self._check_for_clones(self._clone_detector)
+
+    def _start_takeover_policy(self) -> None:
+        self.takeover.on_peer_contact(self.now())
+        if self.deps.holder.policy != MAJORITY and not self._is_polling_takeover:
+            self._is_polling_takeover = True
+            self._poll_takeover()
+        if (tiebreaker := self.arbiter or self.gateway) is not None:
+            tiebreaker.start()
+
+    def apply_policy(self, number: StepNumber, *, is_arming: bool) -> None:
+        """Follow the saved mode of this step, and raise ``Refused`` with the reason until the step is complete."""
+        source, holder, tiebreaker = self.deps.policy_source, self.deps.holder, self.arbiter or self.gateway
+        assert source is not None
+        if source.config.policy_step != number:
+            if not self._is_loading_policy:
+                self._is_loading_policy = True
+                source.load(lambda config: self._on_policy_loaded(source, config))
+            raise Refused(self._policy_error or msg("policy_change.loading", "the policy is being loaded"))
+        self.apply(holder.set_mode(Mode(holder.policy, holder.stage), self.now()))  # This guard may have restarted.
+        obstacle = tiebreaker.arming_obstacle if is_arming and tiebreaker is not None else ""
+        if obstacle := obstacle or source.obstacle or holder.find_mode_obstacle(self.now()):
+            raise Refused(obstacle)
+
+    def _on_policy_loaded(self, source: PolicySource, config: NodeConfig | Refused) -> None:
+        self._is_loading_policy, self._policy_error = False, ""
+        try:
+            if isinstance(config, Refused):
+                raise config
+            self._switch_mode(source, config)
+        except Refused as e:
+            self._policy_error = str(e)
+
+    def _switch_mode(self, source: PolicySource, config: NodeConfig) -> None:
+        holder, old = self.deps.holder, source.config
+        is_other_policy = (config.policy, config.arbiter, config.router) != (old.policy, old.arbiter, old.router)
+        # A node that has lost its saved mode can go directly from one arbiter to another, and must discard its locks.
+        effects = holder.set_mode(Mode(SAFE), self.now()) if is_other_policy and config.policy == old.policy else []
+        effects += holder.set_mode(config.mode, self.now())
+        source.config = config
+        if not is_other_policy:
+            self.apply(effects)
+            return
+        if (tiebreaker := self.arbiter or self.gateway) is not None:
+            tiebreaker.stop()
+        source.provide(self.deps, config)
+        self.state.save_best_effort(replace(self.persistent_state, up_to_date=False))
+        standbys = self.takeover.standbys
+        self._create_policy_components()
+        self.takeover.standbys = standbys
+        self.apply(effects)
+        if MAJORITY in (config.policy, old.policy):
+            self._start_clone_detection()
+        self._start_takeover_policy()
 
     # ---- Lease effects
     def apply(self, effects: Iterable[lease.Effect], requested_group: str = "") -> None:
@@ -342,6 +402,8 @@ class Guard:
         self.deps.loop.call_at(self.now() + PING_INTERVAL_SECONDS, self._ping_agent)
 
     def _check_for_clones(self, detector: CloneDetector) -> None:
+        if detector is not self._clone_detector:
+            return
         detector.check(self.now())
         self.deps.loop.call_at(
             self.now() + clone_detection.PROBE_INTERVAL_SECONDS, lambda: self._check_for_clones(detector)

@@ -97,10 +97,27 @@ class Gateway:
         """Whether the router returns echoes but does not forward the peer's heartbeats, which violates assumption G."""
         self._unarmed_since: dict[str, float] = {}
         self._last_datagram, self._write_error = b"", ""
+        self._is_stopped = False
 
     def start(self) -> None:
         self._deps.link.open(self._on_datagram)
         self._send()
+
+    def stop(self) -> None:
+        """Stop sending and receiving, because the node has left the policy. The caller removes the records."""
+        self._is_stopped = True
+        self._deps.link.close()
+        if self._timer is not None:
+            self._timer.cancel()
+
+    @property
+    def arming_obstacle(self) -> str:
+        """Why takeovers cannot rely on this router yet, or ""."""
+        if self.error or self.rights.lease.has_echoes(self._loop.now()):
+            return self.error
+        return msg(
+            "gateway.no_echoes", "router {router} does not return this node's echoes", router=self._deps.router_address
+        )
 
     def set_standalone(self, group: str, standalone: bool) -> bool:
         """Set whether this node continues without the peer's replica, and return whether that has taken effect.
@@ -270,6 +287,8 @@ class Gateway:
             self._timer = self._loop.call_at(self._timer_at, self._send)
 
     def _on_written(self, error: OSError | None) -> None:
+        if self._is_stopped:
+            return
         now = self._loop.now()
         self._write_error = ""
         if error is not None:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Protocol
 
+from hasys.config import NodeConfig
 from hasys.guard.address_filter import AddressFilter
 from hasys.guard.arbiter_disk import ArbiterWorker
 from hasys.guard.clone_detection import AddressProber
@@ -20,6 +21,7 @@ from hasys.guard.watchdog import WatchdogManager
 from hasys.guard.worker_thread import FileWriter
 from hasys.lease.holder import LeaseHolder
 from hasys.linux.netlink import RouteNetlink
+from hasys.model.errors import Refused
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +34,23 @@ class CrashLogFile:
     previous: Mapping[str, Any]
     reset_by_watchdog: bool = False
     """Whether the watchdog reports that it caused this boot."""
+
+
+class PolicySource(Protocol):
+    """The guard's access to the mode that the agent has saved (docs/development/decisions/0049)."""
+
+    config: NodeConfig
+    """The settings with the mode that the guard follows."""
+
+    def load(self, on_loaded: Callable[[NodeConfig | Refused], None]) -> None:
+        """Read the node's settings without blocking, and pass them or the error to the callback."""
+
+    def provide(self, deps: GuardDependencies, config: NodeConfig) -> None:
+        """Put the dependencies of the policy in ``config`` into ``deps``, and discard the files of other policies."""
+
+    @property
+    def obstacle(self) -> str:
+        """Which file of another policy has not been removed yet, or ""."""
 
 
 @dataclass
@@ -72,6 +91,8 @@ class GuardDependencies:
     """The worker for the arbiter disk (``arbiter`` policy only)."""
     gateway: GatewayDependencies | None = None
     """The router link and the sole-owner records (``gateway`` policy only)."""
+    policy_source: PolicySource | None = None
+    """Provides the next mode of a policy change, and the dependencies that belong to a policy."""
     reset_machine: Callable[[], None] | None = None
     """Starts a reset of this machine and returns immediately, or None if disabled (:mod:`hasys.guard.emergency_reset`).
     """

@@ -42,7 +42,8 @@ class KeyGenerationWatcher:
         deps.holder.claim_table.key_generation = deps.key_generation = generation
         if deps.gateway is not None:
             deps.gateway.codec.set_key_generation(generation)
-            if (replacement := Replacement.read(self._config)) is not None:
+            replacement = Replacement.read(self._config)
+            if replacement is not None and replacement.peer.name == deps.gateway.rights.peer_name:
                 deps.gateway.link.set_peer(replacement.peer)
         if deps.holder.claim_table.is_superseded and not self._config.replaced_marker.exists():
             with suppress(OSError):  # This node takes no lock in any case.

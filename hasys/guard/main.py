@@ -18,20 +18,17 @@ from contextlib import suppress
 from pathlib import Path
 
 import hasys
-from hasys.config import GATEWAY, NodeConfig
+from hasys.config import NodeConfig
 from hasys.guard import (
-    arbiter_worker,
     crash_log,
     emergency_reset,
     filtered_address_list_file,
-    gateway,
     ownership_tokens,
     realtime,
     worker_thread,
 )
 from hasys.guard.address_filter import AddressFilter
 from hasys.guard.address_filter_ruleset import table_name
-from hasys.guard.arp_ndp_address_probe import KernelAddressProber
 from hasys.guard.core import Guard
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.farm.network_interface_setup import FarmInterfaces
@@ -43,17 +40,13 @@ from hasys.guard.lease_sockets import LeaseSockets
 from hasys.guard.netlink_events import NftEvents, RouteEvents
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.nft_elements import INET, NftElements
+from hasys.guard.policy_source import NodePolicySource, nonce
 from hasys.guard.request_handler import AgentChannel, RequestHandler
-from hasys.guard.router_link import PacketRouterLink
 from hasys.guard.socket_server import SocketServer
 from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.guard.watchdog import WatchdogManager, load_driver
-from hasys.lease.gateway_lease import PairLease
-from hasys.lease.gateway_rights import GatewayRights
-from hasys.lease.gateway_wire import GatewayCodec
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_state import HolderState, PlannedGroup
-from hasys.lease.sole_owner_records import SoleOwnerRecords
 from hasys.lease.wire import parse_secret
 from hasys.linux import cgroup
 from hasys.linux.netlink import RouteNetlink
@@ -140,18 +133,20 @@ class GuardProcess:
             [m.name for m in config.voters],
             config.initial_cluster_timing(),
             f"{boot_id()}.{time.monotonic_ns()}",
-            _nonce,
+            nonce,
             holder_state(persistent),
             remaining,
             policy=config.policy,
+            stage=config.mode.stage,
             tokens={**ownership_tokens.load(config.ownership_tokens_path), **persistent.tokens}
-            if config.policy
+            if config.policy or config.changed_mode  # The tokens of a previous policy must still be removed.
             else {},
             taken_over=[group for group, override in persistent.overrides.items() if override.by_policy],
         )
         lease_end_file = emergency_reset.LeaseEndFile(config.run_dir)
         holder.previous_lease_end = lease_end_file.read(self.clock())
-        return GuardDependencies(
+        source = NodePolicySource(config, self.loop, self.route)
+        deps = GuardDependencies(
             cluster=config.cluster_id,
             node=config.name,
             key=parse_secret(config.node_secret.read_bytes()),
@@ -174,13 +169,7 @@ class GuardProcess:
                 inherited_fd=inherited_fds().get("watchdog"),
             ),
             push=self.agent_channel.push,
-            token_writer=worker_thread.start_file_writer(config.ownership_tokens_path, self.loop)
-            if config.policy
-            else None,
-            prober=KernelAddressProber(self.route) if config.policy else None,
-            peer_addresses=_peer_addresses(config),
-            arbiter=arbiter_worker.start_worker(config, self.loop, self.clock),
-            gateway=self._build_gateway(holder) if config.policy == GATEWAY else None,
+            policy_source=source,
             crash_log_file=CrashLogFile(
                 worker_thread.start_file_writer(config.crash_log_file, self.loop),
                 boot_id(),
@@ -198,18 +187,8 @@ class GuardProcess:
                 worker_thread.start_file_writer(config.data_dir / "gated", self.loop), self.saved_addresses
             ).save,
         )
-
-    def _build_gateway(self, holder: LeaseHolder) -> gateway.GatewayDependencies:
-        config, path = self.config, self.config.data_dir / gateway.RECORDS_FILE
-        peer = next(member.name for member in config.voters if member.name != config.name)
-        records = SoleOwnerRecords(gateway.load_records(path))
-        return gateway.GatewayDependencies(
-            rights=GatewayRights(holder, peer, PairLease(holder.ttl, _nonce), records, self.clock()),
-            codec=GatewayCodec(config.cluster_id, config.name, peer, parse_secret(config.lease_secret.read_bytes())),
-            link=PacketRouterLink(config, self.loop),
-            router_address=config.router,
-            writer=worker_thread.start_file_writer(path, self.loop),
-        )
+        source.provide(deps, config)
+        return deps
 
     def run(self) -> None:
         """Serve until SIGTERM or SIGINT arrives."""
@@ -296,15 +275,6 @@ class GuardProcess:
     def _collect_garbage(self) -> None:
         gc.collect()
         self.loop.call_at(self.clock() + GC_INTERVAL_SECONDS, self._collect_garbage)
-
-
-def _nonce() -> int:
-    return int.from_bytes(os.urandom(8), "big")
-
-
-def _peer_addresses(config: NodeConfig) -> dict[str, str]:
-    peer = next((member.addresses for member in config.voters if member.name != config.name), ())
-    return dict(zip(config.me.addresses, peer, strict=False))
 
 
 def holder_state(persistent: PersistentState) -> HolderState:

@@ -198,6 +198,19 @@ class ReportServing:
     ready: bool
 
 
+@dataclass(frozen=True, slots=True)
+class ApplyPolicy:
+    """Follow the mode that the agent has saved for this step of a policy change (docs/development/decisions/0049).
+
+    The request is refused, with the reason, until the guard has completed the step. The agent repeats it until then.
+    """
+
+    generation: int
+    step: int
+    arming: bool
+    """Whether takeovers begin with the next step, so that the policy's arbiter or router must work."""
+
+
 Request: TypeAlias = (
     Hello
     | FilterAddresses
@@ -215,6 +228,7 @@ Request: TypeAlias = (
     | Standby
     | ReportServing
     | SetStandalone
+    | ApplyPolicy
 )
 
 
@@ -365,6 +379,7 @@ _REQUEST_TYPES: Mapping[str, type[Request]] = {
     "noted": AckFenceReports,
     "serving": ReportServing,
     "goesalone": SetStandalone,
+    "policy": ApplyPolicy,
 }
 """The request class for each ``op``. The keys are the wire format and must not change."""
 _OPS = {kind: op for op, kind in _REQUEST_TYPES.items()}
@@ -373,5 +388,6 @@ _FIELD_PARSERS: Mapping[str, Callable[[Mapping[str, Any], str], Any]] = {
     "cause": json_fields.get_text, "pid": json_fields.get_number,
     "cgroup": _get_cgroup, "networks": _get_faults, "addresses": _get_addresses, "stores": _get_stores,
     "level": json_fields.get_number, "groups": _get_standbys, "ready": _get_flag, "alone": _get_flag,
+    "generation": json_fields.get_number, "step": json_fields.get_number, "arming": _get_flag,
 }  # fmt: skip
 """The parser for each request field. A field with a default may be missing, because an older agent omits it."""

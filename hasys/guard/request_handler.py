@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from hasys.config.policy_mode import StepNumber
 from hasys.guard import protocol, undelivered_reports
 from hasys.guard.core import Guard
 from hasys.guard.fence_plan_entries import CgroupEntry
@@ -108,6 +109,8 @@ class RequestHandler:
             case protocol.SetStandalone(group, standalone):
                 tiebreaker = guard.arbiter or guard.gateway
                 return {"said": tiebreaker is None or tiebreaker.set_standalone(group, standalone)}
+            case protocol.ApplyPolicy(generation, step, arming):
+                guard.apply_policy(StepNumber(generation, step), is_arming=arming)
             case protocol.ReportServing(group, epoch, ready):
                 guard.set_ready(group, epoch, ready=ready)
             case protocol.AckOverrideReports(serial):

@@ -54,10 +54,11 @@ class TwoNodeTakeover:
         holder, locks, persistent = self._holder, self._locks, self._state.persistent
         if holder.lease_status(now)[0]:
             self.suppressed.clear()
-        candidates = {group: standby for group, standby in self.standbys.items() if group not in self.suppressed}
-        up_to_date = (
-            locks.up_to_date if locks is not None else persistent.up_to_date or holder.answered_at > _DISTANT_PAST
-        )
+        standbys = {} if holder.is_disarmed else self.standbys
+        candidates = {group: standby for group, standby in standbys.items() if group not in self.suppressed}
+        has_met_leader = persistent.up_to_date or holder.answered_at > _DISTANT_PAST
+        # An arbiter that the cluster uses later must not inherit the weaker value.
+        up_to_date = locks.up_to_date if locks is not None else has_met_leader and holder.policy == ALONE_ALLOWED
         if up_to_date != persistent.up_to_date:
             self._state.save(replace(persistent, up_to_date=up_to_date))
         waits = {group: standby.outlives for group, standby in candidates.items() if can_serve}
@@ -104,7 +105,7 @@ class TwoNodeTakeover:
         peer_unreachable = (
             self._holder.is_isolated(now) and now - max(self._peer_seen_at, self._holder.answered_at) >= wait
         )
-        return self._holder.policy == ALONE_ALLOWED and peer_unreachable
+        return self._holder.policy == ALONE_ALLOWED and peer_unreachable and not self._holder.is_disarmed
 
     def _can_take_over(self, group: str, now: float) -> bool:
         """Return whether the ``alone-allowed`` policy lets this node take the group over now."""

@@ -31,9 +31,9 @@ class WorkerThread(Generic[RequestT, ResultT]):
         work: Callable[[RequestT], ResultT],
         error_result: Callable[[Exception], ResultT],
     ) -> None:
-        self._work = work
+        self._work, self._loop = work, loop
         self._error_result = error_result
-        self._requests: queue.SimpleQueue[RequestT] = queue.SimpleQueue()
+        self._requests: queue.SimpleQueue[tuple[RequestT] | None] = queue.SimpleQueue()
         self._results: queue.SimpleQueue[ResultT] = queue.SimpleQueue()
         self._callbacks: deque[Callable[[ResultT], None]] = deque()
         self._write_end, self._read_end = socket.socketpair()
@@ -45,17 +45,24 @@ class WorkerThread(Generic[RequestT, ResultT]):
     def submit(self, request: RequestT, on_done: Callable[[ResultT], None]) -> None:
         """Queue a request. The event loop calls ``on_done`` with the result."""
         self._callbacks.append(on_done)
-        self._requests.put(request)
+        self._requests.put((request,))
+
+    def close(self) -> None:
+        """End the thread after the queued requests, whose results are discarded. It then closes ``work``, if it can."""
+        self._loop.remove(self._read_end.fileno())
+        self._requests.put(None)
 
     def _run(self) -> None:
-        while True:
-            request = self._requests.get()
+        for (request,) in iter(self._requests.get, None):
             try:
                 result = self._work(request)
             except Exception as e:  # If the thread ended, no later request would be answered.
                 result = self._error_result(e)
             self._results.put(result)
             self._write_end.send(b"x")
+        self._write_end.close()
+        self._read_end.close()
+        getattr(self._work, "close", lambda: None)()
 
     def _deliver_result(self) -> None:
         self._read_end.recv(1)

@@ -125,6 +125,8 @@ class ArbiterLocks:
         holder, table = self.holder, self.claim_table
         if table.is_lock_held(group) or (group in table.claims and group not in holder.tokens()):
             return holder.is_isolated(now)
+        if holder.is_disarmed:
+            return False
         peer_idle = now - table.peer_changed_at >= table.lifetime
         up_to_date = self.up_to_date and not table.is_peer_standalone(group)
         return up_to_date and peer_idle and holder.is_isolated(now) and not holder.is_group_held_or_releasing(group)

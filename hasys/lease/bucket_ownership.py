@@ -103,6 +103,12 @@ class BucketTracker:
         self._owners = {bucket: node for node, share in shares.items() for bucket in iter_buckets(share)}
         self.misplaced = {name for name, node in self._nodes.items() if self._has_buckets_outside_share(name, node)}
 
+    def set_rules(self, *, frees_on_expiry: bool, excluded: Collection[str]) -> None:
+        """Set whether the expiry of a grant frees buckets, and stop waiting for reports of the ``excluded`` nodes."""
+        self.frees_on_expiry, self._next_expiry = frees_on_expiry, -_NEVER
+        for name in self._nodes.keys() & excluded:
+            self.on_fenced(name, [self._nodes[name].boot])
+
     def owners(self, buckets: int) -> set[str]:
         """Return the nodes that should serve at least one of these buckets."""
         if buckets == ALL_BUCKETS:

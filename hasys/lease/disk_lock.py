@@ -76,6 +76,7 @@ class ClaimTable:
 
     def __init__(self, node: str, lifetime: float) -> None:
         self.node, self.lifetime = node, lifetime
+        self._adopts_claims = True
         self.loaded = False
         """Whether the disk has been read. Until then, even this node's own earlier claims are unknown."""
         self.peer: ClaimBlock | None = None
@@ -90,6 +91,12 @@ class ClaimTable:
         self._on_disk_since: dict[str, float] = {}
         self._extra_waits: dict[str, float | None] = {}
         self._valid_until: dict[str, float] = {}
+
+    def without_claims(self) -> ClaimTable:
+        """Return the table for another policy or arbiter. It also discards the node's earlier claims on that disk."""
+        table = ClaimTable(self.node, self.lifetime)
+        table.key_generation, table._adopts_claims = self.key_generation, False
+        return table
 
     @property
     def claims(self) -> Mapping[str, LockClaim]:
@@ -202,8 +209,11 @@ class ClaimTable:
         self.loaded = True
         if disk_round.own is not None:
             self._seq = max(self._seq, disk_round.own.seq)
-            self._claims = {g: claim for g, claim in disk_round.own.claims.items() if claim.owned}
+            self._claims = {
+                g: claim for g, claim in disk_round.own.claims.items() if claim.owned and self._adopts_claims
+            }
             self._standalone |= {g for g, claim in self._claims.items() if claim.standalone}
+        self._adopts_claims = True
         return []
 
     def _evaluate_claim(self, group: str, claim: LockClaim, disk_round: DiskRound) -> bool:

@@ -51,6 +51,12 @@ class FarmGrantor:
         self._trackers.clear()
         self._freed.clear()
 
+    def set_rules(self, *, frees_on_expiry: bool, excluded: Collection[str]) -> None:
+        """Apply a change of the policy. The ``excluded`` nodes are in no farm and may never report again."""
+        self._frees_on_expiry = frees_on_expiry
+        for tracker in self._trackers.values():
+            tracker.set_rules(frees_on_expiry=frees_on_expiry, excluded=excluded)
+
     def set_assignments(self, assignments: Assignments) -> None:
         """Switch to a new version of the assignments."""
         self._instances = {group: assignment for group, assignment in assignments.groups.items() if assignment.farm}

@@ -119,7 +119,7 @@ class GatewayRights:
 
     def _wanted_groups(self) -> Set[str]:
         """Return the groups that this node could take over. Only a leader's answer tells it the cluster's TTL."""
-        if self.holder.answered_at == _DISTANT_PAST:
+        if self.holder.answered_at == _DISTANT_PAST or self.holder.is_disarmed:
             return set()
         instances = {instance_name(farm_of(g), self.peer_name) for g in self.holder.held_groups() if is_instance(g)}
         return (self.standbys.keys() | instances) - self.holder.retained_groups().keys()

@@ -41,7 +41,8 @@ from collections import OrderedDict, deque
 from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 
-from hasys.config import GATEWAY
+from hasys.config import GATEWAY, SAFE
+from hasys.config.policy_mode import Mode
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.farm_grants import FarmGrantor
 from hasys.lease.group_hold_rules import (
@@ -50,7 +51,7 @@ from hasys.lease.group_hold_rules import (
     RULES_BY_POLICY,
     HoldBasis,
     ReassignmentCondition,
-    policy_wire_name,
+    mode_on_wire,
 )
 from hasys.lease.heartbeat_alignment import aligned_period
 from hasys.lease.leader_view_of_guards import (
@@ -231,6 +232,10 @@ class GrantRecord:
     """False if this leader did not grant the group and only tracks a quorum override that it did not adopt."""
 
 
+def _mode_of(keepalive: KeepAlive) -> tuple[bool, str]:
+    return keepalive.retained is not None, keepalive.policy
+
+
 class PossibleHolders:
     """Tracks the nodes that may hold each group, from this leader's grants, earlier grants and guard reports.
 
@@ -241,6 +246,10 @@ class PossibleHolders:
     def __init__(self, members: Sequence[str], timing: Timing, ttl_max: float, policy: str, seed_ttl: float) -> None:
         self.freed_by = RULES_BY_POLICY[policy][HoldBasis.GRANT].freed_by
         """The condition under which a group may be given to another node."""
+        self._third_members: frozenset[str] = frozenset()
+        """The guards besides the two nodes of a two-node cluster. They are joining or have left, and get no group."""
+        self._has_third_voter = False
+        """Whether the nodes may have ownership tokens although a leader can be elected without one of them."""
         self.timing, self.ttl_max, self.seed_ttl = timing, max(ttl_max, timing.ttl), seed_ttl
         self.report_lifetime = LOCK_LIFETIME_TTLS * seed_ttl or timing.ttl
         """The seconds for which a fresh report lets a node act. The peer waits this long, even if the TTL changes."""
@@ -377,12 +386,16 @@ class PossibleHolders:
         confirmed that the machine is powered off.
         """
         guard = self._guards[node]
+        if node in self._third_members:
+            return True  # It has no token, and the rules for leases cover it for as long as it is a member.
         if node in self._fenced and (guard.last is None or self._is_fenced(node, guard.last.boot)):
             return not self._has_unbounded_override(node, guard, group)
         if guard.last is None or group in guard.overrides or group in guard.held:
             return False
-        if any(group == retained for retained, _ in guard.last.retained or ()):
+        if guard.last.retained is None or any(group == retained for retained, _ in guard.last.retained):
             return False
+        if self._has_third_voter and guard.report_sent_after < self._earlier_expiry(0.0):
+            return False  # A deposed leader may have given the node a token since that report.
         records = self._grant_records.get(group, {})
         return all(
             self._has_grant_ended(other, boot, group, record, 0.0)
@@ -428,6 +441,7 @@ class PossibleHolders:
         """Return whether the guard can no longer act on this grant. Only a release by the same boot counts."""
         guard = self._guards[node]
         frees_on_expiry = self.freed_by is ReassignmentCondition.EXPIRY or not record.granted
+        frees_on_expiry |= node in self._third_members
         ended = now >= record.expires_at if frees_on_expiry else boot in guard.retired
         return ended or guard.released_epoch(boot, group) >= record.epoch or self._is_fenced(node, boot)
 
@@ -475,6 +489,7 @@ class Grantor(PossibleHolders):
         seed_ttl: float = 0.0,
     ) -> None:
         self.cluster, self.leader, self.policy = cluster, leader, policy
+        self._accepted_modes = {mode_on_wire(Mode(policy))}
         super().__init__(members, timing, ttl_max, policy, seed_ttl)
         self._highest_epochs: dict[str, int] = {}
         """The highest epoch of each group that this leader has granted or seen reported as held."""
@@ -523,6 +538,26 @@ class Grantor(PossibleHolders):
         self.timing, self.ttl_max = timing, max(ttl_max, timing.ttl)
         self.liveness_timing = timing.relaxed_for_max_ttl(self.ttl_max)
 
+    def set_modes(self, modes: Sequence[Mode], pair: Collection[str]) -> None:
+        """Follow the first mode from now on, and serve guards in any of the modes (docs/development/decisions/0049).
+
+        ``pair`` names the two nodes. It matters only if the first mode may have ownership tokens.
+        """
+        mode, self.policy = modes[0], modes[0].policy
+        if self.freed_by is ReassignmentCondition.EXPIRY and self._proof is not None:
+            for group in self._grant_records:  # Discard expired grants, because no guard will report their release.
+                self._grant_expiry_on_other_nodes("", group, self._proof.t_q)
+        rules = RULES_BY_POLICY[mode.policy or (SAFE if mode.may_have_tokens else MAJORITY)]
+        self.freed_by = rules[HoldBasis.GRANT].freed_by
+        self._accepted_modes = {mode_on_wire(accepted) for accepted in modes}
+        self._has_third_voter = mode.may_have_tokens and mode.allows_third_voter
+        self._third_members = self._all_nodes - set(pair) if mode.may_have_tokens else frozenset()
+        self._farms.set_rules(frees_on_expiry=not mode.may_have_tokens, excluded=self._third_members)
+
+    def have_earlier_grants_expired(self, now: float) -> bool:
+        """Return whether this store leads, and no grant of an earlier leader can be valid."""
+        return self._proof is not None and now >= self._earlier_expiry(0.0)
+
     def is_timing_settled(self, now: float) -> bool:
         """Return whether every grant with a different TTL, from this leader or an earlier one, has expired.
 
@@ -542,10 +577,8 @@ class Grantor(PossibleHolders):
         guard = self._guards.get(keepalive.node)
         if guard is None:
             raise DatagramRefused("unknown-node")
-        if (keepalive.retained is not None, keepalive.policy) != (
-            self.policy != MAJORITY,
-            policy_wire_name(self.policy),
-        ):
+        is_third = keepalive.node in self._third_members
+        if not (self._has_third_voter if is_third else _mode_of(keepalive) in self._accepted_modes):
             raise DatagramRefused("other-policy", keepalive.node)  # both sides need the same policy
         is_leader = self._update_leadership(proof)
         guard.record_keepalive(keepalive, now)
@@ -561,7 +594,8 @@ class Grantor(PossibleHolders):
         self._facts_changed |= has_relevant_change(guard.last, keepalive)
         guard.record_confirming_keepalive(keepalive, now)
         if self._farms or keepalive.instances:
-            self._facts_changed |= self._farms.on_keepalive(keepalive, self._guards)
+            nodes = (name for name in self._guards if name not in self._third_members)
+            self._facts_changed |= self._farms.on_keepalive(keepalive, nodes)
         for group, epoch in keepalive.held:
             self._highest_epochs[group] = max(epoch, self._highest_epochs.get(group, -1))
         return self._build_grant_or_probe(guard, keepalive, now)
@@ -725,7 +759,9 @@ class Grantor(PossibleHolders):
         report_times = [
             guard.report_sent_after - max(0.0, self.timing.ttl - self._report_lifetime_of(guard))
             for node, guard in self._guards.items()
-            if node != keepalive.node and not (guard.last is not None and self._is_fenced(node, guard.last.boot))
+            if node != keepalive.node
+            and node not in self._third_members
+            and not (guard.last is not None and self._is_fenced(node, guard.last.boot))
         ]
         return min([self._proof.t_q, *report_times])
 
@@ -808,6 +844,8 @@ class Grantor(PossibleHolders):
         epoch = assignment.epoch if assignment.node == node else assignment.previous_epoch
         if max(guard.released_epoch(keepalive.boot, group), guard.overrides.get(group, (-1, False))[0]) >= epoch:
             return WAIT_FOR_EVENT
+        if node in self._third_members:
+            return WAIT_FOR_EVENT
         reports_held = guard.held.get(group, -1) == epoch
         if assignment.node != node:
             superseded = assignment.revoked or not reports_held or self._highest_epochs.get(group, -1) > epoch
@@ -816,7 +854,10 @@ class Grantor(PossibleHolders):
         if reports_held:
             return GRANTABLE if self._can_renew_grant(node, group) else WAIT_FOR_EVENT
         if self.freed_by is not ReassignmentCondition.EXPIRY:
-            return GRANTABLE if self._is_group_absent_elsewhere(node, group) else WAIT_FOR_EVENT
+            if not self._is_group_absent_elsewhere(node, group):
+                return WAIT_FOR_EVENT
+            if not self._has_third_voter:  # Otherwise the rules for leases apply as well.
+                return GRANTABLE
         if any(self._has_unbounded_override(other, g, group) for other, g in self._claimants.items() if other != node):
             return WAIT_FOR_EVENT
         if (

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from enum import Enum, Flag, auto
 
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, SAFE
+from hasys.config.policy_mode import LEASES, Mode
 
 LOCK_LIFETIME_TTLS = 5
 """The lifetime of an arbiter lock, in TTLs.
@@ -154,6 +155,9 @@ RULES_BY_POLICY: Mapping[str, Mapping[HoldBasis, HoldRule]] = {
 }
 
 
-def policy_wire_name(policy: str) -> str:
-    """Return the name of a policy in keep-alives. ``safe`` is sent as "" because the first policy had no name there."""
-    return "" if policy == SAFE else policy
+def mode_on_wire(mode: Mode) -> tuple[bool, str]:
+    """Return whether the keep-alives of a guard in this mode list its retained groups, and the policy that they name.
+
+    ``safe`` is sent as "" because the first policy had no name there.
+    """
+    return mode.may_have_tokens, LEASES if mode.stage == LEASES else "" if mode.policy == SAFE else mode.policy

@@ -19,6 +19,7 @@ from dataclasses import replace
 from typing import Protocol
 
 from hasys.config import ARBITER
+from hasys.config.policy_mode import DISARMED, Mode
 from hasys.lease.disk_lock import ClaimTable
 from hasys.lease.group_hold_rules import (
     LOCK_LIFETIME_TTLS,
@@ -28,7 +29,7 @@ from hasys.lease.group_hold_rules import (
     HoldBasis,
     ProbeEffect,
     RenewalSource,
-    policy_wire_name,
+    mode_on_wire,
 )
 from hasys.lease.holder_actions import Effect, Extend, GrantIgnored, OverrideRenewalStopped, Permit, Revoke
 from hasys.lease.holder_farm_buckets import FarmInstances
@@ -103,12 +104,13 @@ class LeaseHolder:
         remaining: Mapping[str, float] | None = None,
         *,
         policy: str = MAJORITY,
+        stage: str = "",
         tokens: Mapping[str, int] | None = None,
         taken_over: Collection[str] = (),
     ) -> None:
-        self.cluster, self.node, self.boot, self.policy = cluster, node, boot, policy
+        self.cluster, self.node, self.boot = cluster, node, boot
+        self._set_rules(policy, stage, timing.ttl)
         self.schedule = KeepAliveSchedule(stores, timing.keepalive, nonce)
-        self.rules = RULES_BY_POLICY[policy]
         self.fence_budget = timing.fence_budget
         # An override renews itself for ``_renewal_ttl``. Leaders rely on that limit when they wait for it to expire.
         self.ttl = self._seed_ttl = self._renewal_ttl = timing.ttl
@@ -117,8 +119,6 @@ class LeaseHolder:
         self.claim_table = ClaimTable(node, LOCK_LIFETIME_TTLS * timing.ttl)
         """This node's claims on the arbiter disk (``arbiter`` policy only)."""
         self.locks: GroupLocks = self.claim_table
-        self.isolation_timeout = (LOCK_LIFETIME_TTLS if policy == ARBITER else ISOLATION_TTLS) * timing.ttl
-        """The seconds without a leader after which the groups that this node ran last may start again."""
         self._awake_since: float | None = None  # local clock: the start, or the last missed deadline
         self._newest_grant = (-1, -1)
         self._confirmed: tuple[int, int] | None = None
@@ -133,10 +133,84 @@ class LeaseHolder:
         self._tokens = OwnershipTokens(tokens or {})
         restored = restored or HolderState({}, {})
         self.epochs = EpochTracker(node, restored.released_epochs, restored.plans)
-        self._held = restore_held_groups(restored, remaining or {}, self._tokens.owned, taken_over)
+        usable_tokens = self._tokens.owned if HoldBasis.TOKEN in self.rules else {}
+        taken_over = taken_over if HoldBasis.TAKEOVER in self.rules else ()
+        self._held = restore_held_groups(restored, remaining or {}, usable_tokens, taken_over)
+        self._earlier_rights_end = self._last_right_end()
+        """The time on the local clock until which a right from another mode, or of the previous guard, may last."""
         self.instances = FarmInstances()
         self.unprobed: frozenset[str] = frozenset()  # another machine may have their addresses
         self.contested: frozenset[str] = frozenset()  # may run on a clone, so only an operator starts them
+
+    # ------------------------------------------------------------------ Changes of the policy
+    def _set_rules(self, policy: str, stage: str, seed_ttl: float) -> None:
+        self.policy, self.stage, self.rules = policy, stage, RULES_BY_POLICY[policy]
+        self.isolation_timeout = (LOCK_LIFETIME_TTLS if policy == ARBITER else ISOLATION_TTLS) * seed_ttl
+        """The seconds without a leader after which the groups that this node ran last may start again."""
+
+    @property
+    def is_disarmed(self) -> bool:
+        """Whether this node must not take a group over, although its policy has takeovers."""
+        return self.stage == DISARMED
+
+    def set_mode(self, mode: Mode, now: float) -> list[Effect]:
+        """Follow the rules of ``mode`` from now on, without interrupting a group (docs/development/decisions/0049).
+
+        The mode must already be durable. A repeated call completes what a restart of the guard has interrupted. Raise
+        ``Refused``, without any effect, while a takeover depends on the present policy.
+        """
+        if mode.policy != self.policy:
+            if any(held.right is HoldBasis.TAKEOVER for held in self._held.values()):
+                raise Refused(msg("policy_change.override_active", "a group is running without quorum"))
+            self._earlier_rights_end = self._last_right_end()
+            self.locks = self.claim_table = self.claim_table.without_claims()
+        self._set_rules(mode.policy, mode.stage, self._seed_ttl)
+        effects = self._acquire_tokens(now) if HoldBasis.TOKEN in self.rules else self._surrender_tokens()
+        return effects + self.expire(now)
+
+    def _acquire_tokens(self, now: float) -> list[Effect]:
+        """Acquire the token of every group that runs under a valid grant."""
+        effects: list[Effect] = []
+        for group, held in self._held.items():
+            is_running = held.permitted_version is not None and now < held.until - self.fence_budget
+            if held.right is HoldBasis.GRANT and is_running and group not in self._tokens.dropping:
+                self._held[group] = replace(held, right=HoldBasis.TOKEN)
+                effects += self._tokens.acquire(group, held.epoch)
+        return effects
+
+    def _surrender_tokens(self) -> list[Effect]:
+        """Make every group depend on grants, and drop its token."""
+        effects: list[Effect] = []
+        for group, held in self._held.items():
+            if held.right is HoldBasis.TOKEN:
+                self._held[group] = replace(held, right=HoldBasis.GRANT)
+        for group, epoch in self._tokens.owned.items():
+            if self._tokens.dropping.get(group) == epoch:
+                continue
+            plan = self.epochs.plans.get(group)
+            if plan is not None and group not in self._held and group not in self.epochs.fencing:
+                # When a token's right expires, the programs keep running, and no later expiry would stop them.
+                self.epochs.mark_epoch_revoked(group, plan.epoch)
+                effects.append(Revoke(group, plan.epoch, msg("lease.expired", "lease expired")))
+            effects.append(self._tokens.drop(group))
+        return effects
+
+    def _last_right_end(self) -> float:
+        return max((held.until for held in self._held.values()), default=-_NEVER)
+
+    def find_mode_obstacle(self, now: float) -> str:
+        """Return why this node cannot confirm its mode yet, or "" if all its rights rest on the rules of that mode."""
+        if self._lease.until <= now:
+            return msg("policy_change.no_lease", "no leader has granted a lease")
+        if self.overrides():
+            return msg("policy_change.override_active", "a group is running without quorum")
+        if self.epochs.fencing:
+            return msg("policy_change.fencing", "group {group} is being fenced", group=min(self.epochs.fencing))
+        if self._tokens.dropping or not self._tokens.owned.keys() >= set(self.locks.claims):
+            return msg("policy_change.dropping_token", "an ownership token is being given up")
+        if now < self._earlier_rights_end:
+            return msg("policy_change.earlier_rights", "rights from the previous policy have not expired yet")
+        return ""
 
     # ------------------------------------------------------------------ Time
     def next_wakeup(self, now: float) -> float:
@@ -197,9 +271,9 @@ class LeaseHolder:
             self.epochs.released_epochs_to_report(), health,
             tuple((g, h.epoch, h.override.self_renewing) for g, h in self._held.items() if h.override is not None),
         )  # fmt: skip
-        if self.policy != MAJORITY:
-            retained = tuple(self.retained_groups().items())
-            message = replace(message, retained=retained, policy=policy_wire_name(self.policy))
+        lists_retained, policy = mode_on_wire(Mode(self.policy, self.stage))
+        if lists_retained:
+            message = replace(message, retained=tuple(self.retained_groups().items()), policy=policy)
         return message, stores
 
     def self_renew(self, now: float) -> list[Effect]:
@@ -217,7 +291,7 @@ class LeaseHolder:
             effects += self._permit_if_plan_registered(group, now)
         effects += extended
         extended = self.extend({group: now + self.ttl for group, h in held.items() if h.right is HoldBasis.TOKEN})
-        if self.is_isolated(now):
+        if self.is_isolated(now) and HoldBasis.TOKEN in self.rules:
             for group in self._tokens.owned:
                 effects += self._resume_group_with_token(group, now)
         return effects + extended
@@ -478,6 +552,8 @@ class LeaseHolder:
 
         Raise the same errors as :meth:`start_override`.
         """
+        if self.is_disarmed:
+            raise Refused(msg("policy_change.disarmed", "no group is taken over while the policy is being changed"))
         if not self.is_extended_by(HoldBasis.TAKEOVER, RenewalSource.LOCK):
             return self._begin_override(
                 group,

@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+POLICY_CHANGES = 23
+"""A two-node cluster can change its policy, and can gain or lose a third voter."""
 POSTGRESQL_OPERATIONS = 21
 """The cluster supports the features of replicated PostgreSQL that levels.md lists."""
 ROUTINE_OPERATIONS = 20
@@ -62,7 +64,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = POSTGRESQL_OPERATIONS
+HIGHEST_FEATURE_LEVEL = POLICY_CHANGES
 """The highest level of a feature or an operation type in this module."""
 
 

@@ -387,6 +387,15 @@ _REASONS = (
         "PeerReplaced", N, "{node} is replaced by a new machine at {address}; its previous keys are revoked",
         meaning="An operator ran `hasys member replace` on the surviving node of a two-node cluster.",
     ),
+    EventReason(
+        "PolicyChangeStarted", N, "{actor} requested the policy {policy} for cluster {name}",
+        meaning="The two-node policy is being changed, or a third voter is being added or removed. `majority` stands "
+        "for three voters.",
+    ),
+    EventReason(
+        "PolicyChanged", N, "cluster {name} now has the policy {policy}",
+        meaning="A change of the two-node policy or of the third voter is complete, or has been undone.",
+    ),
     # Configuration changes, recorded with each apply and delete.
     EventReason(
         "ObjectCreated", N, "{actor} created {object}",

@@ -53,7 +53,7 @@ def does_copy_prevail(local: LocalRecord, stored: ReplicaRecord, node: str, *, i
     """
     if stored.is_undecided:  # The store was restored from a backup.
         return False
-    is_contested = is_serving and local.record.owner == node != stored.owner
+    is_contested = is_serving and local.record.owner == node and stored.owner not in ("", node)
     return is_contested or (local.is_pending and (local.is_forced or stored.owner == node))
 
 

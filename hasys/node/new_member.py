@@ -76,15 +76,15 @@ def create_member_dir(
     local_config = template or next(iter(load_local_members(config_files)), None)
     plan = ClusterPlan(cluster_name, membership.cluster_id, (*others, new.member), "default")
     if local_config is not None:
+        plan = dataclasses.replace(plan, profile=local_config.profile, timing=local_config.initial_cluster_timing())
+    if local_config is not None and len(plan.members) == 2:  # A third member never follows a two-node policy.
         plan = dataclasses.replace(
             plan,
-            profile=local_config.profile,
             policy=local_config.policy,
             arbiter=str(local_config.arbiter or ""),
             router=local_config.router,
             arbiter_files=read_arbiter_files(local_config),
         )
-        plan = dataclasses.replace(plan, timing=local_config.initial_cluster_timing())
     local_generation = read_key_generation(local_config.certificate) if local_config is not None else 0
     authority = authority.for_generation(max(membership.key_generation, local_generation))
     etcd = next((config.etcd for config in map(load, config_files) if config.etcd is not None), None)

@@ -11,7 +11,7 @@ import os
 import signal
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -23,6 +23,8 @@ from hasys.api.server.local_status_without_quorum import serving_groups
 from hasys.config import GATEWAY, Member, NodeConfig
 from hasys.config.client_server_list import update_file
 from hasys.config.node_yaml_parser import load
+from hasys.config.policy_mode import TOKENS
+from hasys.config.policy_mode_file import SavedMode
 from hasys.config.replacement_request import Replacement
 from hasys.guard.client import connect
 from hasys.guard.router_link import find_router_network
@@ -60,6 +62,14 @@ class ReplacementPlan:
     """The groups of which the lost node may have had writes that the survivor lacks."""
     has_fencing: bool
     """Whether a Fencing object addresses the lost machine."""
+
+
+def has_third_voter(config: NodeConfig) -> bool:
+    """Return whether a third member votes although this node has a policy. Its log may then be incomplete."""
+    if config.mode.stage != TOKENS:
+        return False
+    with closing(LogDirectory(config.data_dir)) as directory:
+        return len(replay_log(directory, config)[2].voters) > 2
 
 
 def plan_replacement(config: NodeConfig, new: NewMember) -> ReplacementPlan:
@@ -145,6 +155,9 @@ def _write_peer_addresses(config: NodeConfig, lost: Member, peer: Member) -> Non
         return
     client_settings = config.path.parent.parent / "client" / "client.yaml"
     update_file(client_settings, config.cluster, lost.api_endpoints, peer.api_endpoints)
+    if (saved := SavedMode.read(config.mode_file)) is not None and saved.peer:  # It overrides node.yaml.
+        replace(saved, peer=SavedMode.describe_peer(peer)).write(config.mode_file)
+        return
     mode = config.path.stat().st_mode & 0o777
     replace_file(config.path.resolve(), edit_member(read_text(config.path), peer).encode(), mode)
 

@@ -8,6 +8,7 @@ import ssl
 from collections.abc import Sequence
 from dataclasses import replace
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.config import Member, NodeConfig
 from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import HasysError
@@ -88,7 +89,8 @@ def _describe_ready_cluster(cluster: str, status: api.StatusResponse) -> str:
 def _is_settled(name: str, status: api.StatusResponse) -> bool:
     """Return whether the member ``name`` is ready in an established cluster, whose lost members may never return."""
     states = {node.name: node.state for node in status.nodes}
-    return bool(status.groups) and states.get(name) == "Ready" and set(states.values()) <= {"Ready", "Drained", "Lost"}
+    is_established = bool(status.groups) and not status.cluster.policy_change
+    return is_established and states.get(name) == "Ready" and set(states.values()) <= {"Ready", "Drained", "Lost"}
 
 
 def _describe_unused(config: NodeConfig, status: api.StatusResponse) -> str:
@@ -111,7 +113,7 @@ def describe_groups_without_node(node: str, groups: Sequence[str]) -> str:
 def _describe_unready_members(status: api.StatusResponse) -> str:
     """Describe the members that are not ready, or return "" if all are."""
     unready = [node for node in status.nodes if node.state not in ("Ready", "Drained")]
-    return join_texts(
+    return get_prose(status.cluster, "policy_change") or join_texts(
         "; ",
         (
             msg("join.member_state", "{node} is {state}", node=node.name, state=node.state)

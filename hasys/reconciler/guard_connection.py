@@ -9,6 +9,7 @@ from contextlib import AbstractAsyncContextManager
 
 import anyio
 
+from hasys.config.policy_mode import StepNumber
 from hasys.guard import protocol
 from hasys.guard.client import (
     FenceReport,
@@ -224,6 +225,10 @@ class GuardConnection:
     async def set_standby(self, groups: Mapping[str, StandbyGroup]) -> None:
         """Give the guard the groups that this node would take over in a two-node cluster."""
         await self._require_client().submit(protocol.Standby(groups))
+
+    async def apply_policy(self, number: StepNumber, is_arming: bool) -> None:
+        """Make the guard follow the saved mode. See :class:`hasys.guard.protocol.ApplyPolicy`."""
+        await self._require_client().submit(protocol.ApplyPolicy(number.generation, number.step, is_arming))
 
     async def send_plan(self, plan: Plan) -> bool:
         """Have the guard persist what a fence of the group must remove, and return whether it permits the epoch."""

@@ -11,6 +11,8 @@ from hasys.api.schema import kinds
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.max_supported_cluster_level import highest_common_level
+from hasys.api.schema.policy_record_conversion import policy_record_of
+from hasys.lease.policy_change import PolicyRecord
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
@@ -37,6 +39,8 @@ class ObjectCache:
         """The cluster level that every member supports (see :mod:`hasys.model.cluster_level`)."""
         self.cluster_generation = 0
         """The cluster generation, which increases when another site takes over."""
+        self.policy: PolicyRecord | None = None
+        """The record of the cluster's policy, or None if the policy has never been changed."""
         self._resources: dict[str, dict[str, Resource]] = {}
         self._monitors: dict[str, dict[str, pb.Monitor]] = {}
 
@@ -100,6 +104,7 @@ class ObjectCache:
         if obj.WhichOneof("kind") == "cluster":
             self.level = highest_common_level([obj.cluster.status.level])
             self.cluster_generation = obj.cluster.status.history
+            self.policy = policy_record_of(obj.cluster)
         return set()
 
     def _track_spec_change(self, old: pb.Group | pb.Node | Resource | None, new: pb.Group | pb.Node | Resource) -> None:

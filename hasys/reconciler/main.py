@@ -53,6 +53,7 @@ from hasys.reconciler.node_boot_hook import run_common_start
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.package_upgrades import PackageUpgrade
 from hasys.reconciler.persistent_object_cache import DiskCache
+from hasys.reconciler.policy_follower import PolicyFollower
 from hasys.reconciler.pooler_environment import build_pooler_environment
 from hasys.reconciler.post_failover_reboot import RebootHandler
 from hasys.reconciler.quarantine_events import QuarantineReporter
@@ -182,6 +183,8 @@ class Agent:
         self.member_sender = StoreMembershipSender(self.cache, self.guard, store.set_servers, config.me)
         if not config.me.has_store:  # On the other members, the store maintains the file.
             self.member_sender.on_servers_change = ClientServerListUpdater(config, targets_of(config.voters)).update
+        self.policy = policy = PolicyFollower(config, self.cache, self.guard.apply_policy, store.confirm_policy_step)
+        policy.on_change, policy.find_obstacle = self._on_policy_change, self._find_unreported_replica_record
         self.standby_sender = StandbyGroupsSender(self.cache, self.guard, config.name)
         self._outputs = OutputFiles(config.run_dir / "output")
         self._config = config
@@ -228,15 +231,22 @@ class Agent:
             config.name, self.cache, collector, store.exchange_facts, f"{base_cgroup.path.name}/{GROUPS_DIR}"
         )
         standalone_flag = StandaloneFlag(self.cache, self.guard.set_standalone)
-        has_tiebreaker = config.policy in TIEBREAKER_POLICIES
+
+        def has_tiebreaker() -> bool:
+            return policy.mode.policy in TIEBREAKER_POLICIES
+
+        async def set_database_standalone(name: str, group: str, standalone: bool) -> bool:
+            return not has_tiebreaker() or await standalone_flag.set(name, group, standalone)
+
         two_nodes = TwoNodeContext(
             config.data_dir,
             self.guard.leader_uptime,
             lambda group: self.guard.override_of(group) is not None,
             self.guard.is_automatic_two_node_takeover,
             self.guard.request_permit,
-            standalone_flag.set if has_tiebreaker else None,
+            set_database_standalone,
             self.standby_sender.schedule_send,
+            lambda: policy.mode,
         )
         self._databases = databases = PostgresReplicaManager(
             postgres_replicas.PostgresContext(
@@ -249,7 +259,7 @@ class Agent:
                 records,
                 self._outputs,
                 make_replica_factory(config.lease_secret, quarantine),
-                two_nodes if config.policy else None,
+                two_nodes,
             )
         )
         self._directories = directories = DirectoryReplicaManager(
@@ -265,7 +275,7 @@ class Agent:
                     config.me.addresses,
                     config.me.lease_port,
                     max(MIN_PEER_TIMEOUT_SECONDS, config.initial_cluster_timing().failover_bound),
-                    policy=config.policy,
+                    get_policy=lambda: policy.mode.policy,
                 ),
                 self.cache,
                 store,
@@ -274,13 +284,14 @@ class Agent:
                 base_cgroup,
                 self._outputs,
                 lambda group: self.guard.override_of(group) is not None,
-                lambda group: has_tiebreaker and self.guard.is_automatic_two_node_takeover(group),
+                lambda group: has_tiebreaker() and self.guard.is_automatic_two_node_takeover(group),
                 self.guard.leader_uptime,
                 partial(standalone_flag.set, DIRECTORIES),
                 self.standby_sender.schedule_send,
             )
         )
         self.standby_sender.is_in_sync = lambda group: directories.is_in_sync(group) and databases.can_take_over(group)
+        self.standby_sender.is_enabled = lambda: policy.mode.policy in TAKEOVER_POLICIES
         self._supervision = SupervisionTracker(
             config.name,
             self.cache,
@@ -334,6 +345,24 @@ class Agent:
             on_group_start=self._drills.abort_for_group_start,
         )
 
+    def _on_policy_change(self) -> None:
+        self._databases.on_policy_change()
+        self._directories.on_policy_change()
+        self.standby_sender.schedule_send()
+        self.queue.wake_all()
+
+    def _find_unreported_replica_record(self) -> str:
+        """Return which group has a replica record on this node with changes that the store may lack, or ""."""
+        for name, group in self.cache.groups.items():
+            is_candidate = any(node.name == self._config.name for node in group.spec.nodes)
+            if is_candidate and not (
+                self._directories.is_known_to_store(name) and self._databases.is_known_to_store(name)
+            ):
+                return msg(
+                    "policy_change.replica_unreported", "the replica of {group} has not reported its state", group=name
+                )
+        return ""
+
     async def _verify_directories(self, group: str) -> tuple[bool, str]:
         return await self._directories.verify_replicas(group)
 
@@ -367,6 +396,8 @@ class Agent:
             "diskcache": self.disk_cache.run,
             "guardreporter": self.guard_reporter.run,
             "membersender": self.member_sender.run,
+            "policyfollower": self.policy.run,
+            "standbys": self.standby_sender.run,
             "monitormanager": self.monitors.run,
             "standbyreadiness": self.readiness.run,
             "factreporter": self.fact_reporter.run,
@@ -378,8 +409,6 @@ class Agent:
         }
         for name, run in components.items():
             self._tasks.start_soon(run_until_cancelled, name, run)
-        if self._config.policy in TAKEOVER_POLICIES:
-            self._tasks.start_soon(run_until_cancelled, "standbys", self.standby_sender.run)
         self._tasks.start_soon(run_until_cancelled, "watch", self._watch_store)
         self._tasks.start_soon(self._fall_back_to_disk_cache)
         self._tasks.start_soon(self._drills.start)
@@ -414,6 +443,7 @@ class Agent:
                 self.standby_sender.schedule_send()
             if self.cache.synced and (members_changed or batch.synced):
                 self.member_sender.schedule_send()
+                self.policy.schedule_send()
                 self.reboot_handler.schedule_send()
                 self.monitors.on_nodes_changed()
             if batch.synced:

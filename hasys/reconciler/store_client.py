@@ -30,6 +30,8 @@ WATCHED_KINDS = ("Group", "Node", "Fencing", "Cluster", "Event", *MEMBER_KINDS)
 MAX_MESSAGE_CHARS = 1_024
 """The length to which the leader truncates a reported message."""
 
+POLICY_TIMEOUT_SECONDS = 3.0
+
 
 @dataclass(frozen=True, slots=True)
 class WatchBatch:
@@ -156,6 +158,11 @@ class StoreClient:
     ) -> api_pb2.ChangeCopySetResponse:
         """Request a change to the in-sync set of a group's directories. Raises ``HasysError``."""
         return await self._client.change_copy_set(request, timeout=timeout)
+
+    async def confirm_policy_step(self, request: api_pb2.ConfirmPolicyStepRequest) -> None:
+        """Report this node's progress in a policy change. Raises ``HasysError``."""
+        path = "/hasys.v1.Resources/ConfirmPolicyStep"
+        await self._client.call(path, request, api_pb2.ConfirmPolicyStepResponse, POLICY_TIMEOUT_SECONDS, changes=True)
 
     async def save_file(self, request: api_pb2.SaveFileRequest) -> None:
         """Save a file in the store. See :meth:`Client.save_file`."""

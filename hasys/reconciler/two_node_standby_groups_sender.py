@@ -32,10 +32,14 @@ class StandbyGroupsSender(ChangeSender):
         self._node = node
         self.is_in_sync: Callable[[str], bool] = lambda _group: True
         """Returns whether this node has all the data of a group. Its replica may have been left behind."""
+        self.is_enabled: Callable[[], bool] = lambda: True
+        """Returns whether the node's policy has takeovers."""
         self._last_sent: tuple[int, Mapping[str, StandbyGroup]] = (0, {})
         """The guard session, and the groups that were sent in it."""
 
     async def _send(self) -> None:
+        if not self.is_enabled():
+            return
         if not (self._cache.synced and self._guard.is_connected):
             return
         local = self._cache.nodes.get(self._node)

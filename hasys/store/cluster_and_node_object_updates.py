@@ -22,6 +22,7 @@ from hasys.config.member_conversion import member_from_proto, member_to_node_spe
 from hasys.model import cluster_level
 from hasys.model.detection import detection_seconds, has_fixed_detection
 from hasys.model.timing import Timing
+from hasys.store import cluster_policy
 from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.record_conversion import set_fields
 from hasys.store.state_machine import ClusterStateMachine
@@ -156,9 +157,10 @@ def _build_cluster_status_command(cluster: pb.Cluster, **values: Any) -> store_p
 
 def detection_time(config: NodeConfig, machine: ClusterStateMachine) -> float:
     """Return the detection time that is in effect, in seconds."""
-    is_fixed = has_fixed_detection(config.policy)
+    policy = cluster_policy.current_record(machine, config).mode.policy
+    is_fixed = has_fixed_detection(policy)
     timing = config.initial_cluster_timing() if is_fixed else current_timing(config, machine)[0]
-    return detection_seconds(timing, config.policy)
+    return detection_seconds(timing, policy)
 
 
 def current_timing(config: NodeConfig, machine: ClusterStateMachine) -> tuple[Timing, float]:

@@ -25,6 +25,7 @@ from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.api.server.what_if_service import WhatIfService
 from hasys.config import NodeConfig
 from hasys.config.client_server_list import ClientServerListUpdater
+from hasys.lease.policy_change import PolicyRecord
 from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
@@ -32,7 +33,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.model.log_format import log_to_stderr
 from hasys.model.timing import Timing, format_seconds
-from hasys.store import cluster_and_node_object_updates, peer_replacement
+from hasys.store import cluster_and_node_object_updates, cluster_policy, peer_replacement
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.etcd.engine import EtcdEngine
 from hasys.store.interfaces import EngineCallbacks
@@ -42,6 +43,7 @@ from hasys.store.leader.controllers import Controllers
 from hasys.store.leader.guard_reachability import ReachabilityMonitor
 from hasys.store.leader.lease_server import LeaseServer
 from hasys.store.leader.own_link_failure_detection import is_isolated_by_own_link_failure
+from hasys.store.leader.policy_change_controller import PolicyChangeController
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.shutdown_reasons import DiskFailed, NodeReplaced, TakeOverAsSite, YieldToSite
 from hasys.store.member_list_resolution import MemberRegistry
@@ -96,6 +98,9 @@ class Store:
         )
         self.hub = WatchHub(self.machine, history=SHARED_WATCH_HISTORY) if is_shared else WatchHub(self.machine)
         self.directory = MemberRegistry(config, self.machine, self.engine)
+        self.policy_changes = PolicyChangeController(
+            config, self.machine, self.engine, self.directory, self.leases.grantor
+        )
         self.api = ApiServer(
             config, self.engine, self.machine, self.hub, self.status.fill_status_incrementally, self._extra_rpc_methods,
             self.status.metrics, private_target=shared_ports.api_target if shared_ports else "",
@@ -103,7 +108,7 @@ class Store:
         self.controllers.set_authorizer(self.api.operation_denial_reason)
         self.leadership = ReachabilityMonitor(
             config.name, self.engine, self.leases.probes, lambda: self.directory.members,
-            may_transfer=not config.policy, prefer_nodes=is_shared,
+            may_transfer=lambda: not self._policy.mode.policy, prefer_nodes=is_shared,
             get_serving=lambda: {group.node for group in self.assigned().groups.values()},
             get_primary_site=lambda: self.machine.primary_site,
         )  # fmt: skip
@@ -125,6 +130,7 @@ class Store:
             "leases": lambda: self.leases.run(self._shared_ports),
             "API": self.api.run,
             "controllers": self.controllers.run,
+            "policy": self.policy_changes.run,
             "leadership": lambda: self.leadership.run(lambda: self._timing.heartbeat / 2, self._on_lease_change),
             "takeover": self._raise_if_named_successor,
             "liveness": self._report_readiness_and_liveness,
@@ -154,10 +160,20 @@ class Store:
                 or (not config.me.runs_groups and self.leases.probes.is_isolated(self._clock()))
             ),
             has_successor=lambda: bool(machine.next_generation_starter),
+            may_promote=lambda: self._policy.admits_third_voter,
             is_leader_stranded=lambda leader, unreachable: is_isolated_by_own_link_failure(
                 machine, leader, config.name, unreachable
             ),
         )
+
+    @property
+    def _policy(self) -> PolicyRecord:
+        return cluster_policy.current_record(self.machine, self.config)
+
+    def _apply_policy(self) -> None:
+        record = self._policy
+        self.leases.grantor.set_modes(record.modes, cluster_policy.pair_of(record, self.directory.members))
+        self.policy_changes.wake()
 
     def _on_lease_change(self) -> None:
         self._refresh_watchdog_timeouts()
@@ -174,13 +190,14 @@ class Store:
     def _on_members_change(self) -> None:
         """Pass the new members to the lease server, the API and the controllers. Consensus already knows them."""
         self.leases.set_members(self.directory.members)
+        self._apply_policy()
         self.api.set_members(self.directory.members)
         if self.directory.get(self.config.name) is not None:
             self._client_servers.update(targets_of(member for member in self.directory.members if member.has_store))
         self.controllers.wake()
 
     def _on_cluster_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
-        """Apply the replicated timing to all components.
+        """Apply the replicated timing and policy to all components.
 
         Raise ``Refused`` if this version lacks the cluster's level.
         """
@@ -197,6 +214,7 @@ class Store:
         self._timing = timing
         self.engine.set_timing(timing)
         self.leases.set_timing(timing, ttl_max)
+        self._apply_policy()
 
     async def _raise_if_named_successor(self) -> None:
         """Raise ``TakeOverAsSite`` once the log names this member as the successor.

@@ -1607,6 +1607,8 @@ class ClusterView(_message.Message):
     DETECTION_FIELD_NUMBER: _builtins.int
     DETECTION_TIME_FIELD_NUMBER: _builtins.int
     ARBITER_FIELD_NUMBER: _builtins.int
+    POLICY_CHANGE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     leader: _builtins.str
     term: _builtins.int
@@ -1631,6 +1633,10 @@ class ClusterView(_message.Message):
     """Without a majority: the responding member, if `GroupView.held_by` is complete for it. Otherwise empty."""
     arbiter: _builtins.str
     """Under the policy `arbiter`, the kind of its storage: disk, nfs, smb or s3."""
+    policy_change: _builtins.str
+    """The change of the policy or of the third voter that is in progress, with what it waits for. Empty if there is none."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def failover_bound(self) -> _duration_pb2.Duration: ...
     @_builtins.property
@@ -1676,10 +1682,12 @@ class ClusterView(_message.Message):
         detection: _objects_pb2.Detection | None = ...,
         detection_time: _duration_pb2.Duration | None = ...,
         arbiter: _builtins.str = ...,
+        policy_change: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "silent", b"silent", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["arbiter", b"arbiter", "behind", b"behind", "commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arbiter", b"arbiter", "behind", b"behind", "codes", b"codes", "commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "policy_change", b"policy_change", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3664,19 +3672,121 @@ class RemoveMemberRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     NAME_FIELD_NUMBER: _builtins.int
+    POLICY_FIELD_NUMBER: _builtins.int
     name: _builtins.str
+    @_builtins.property
+    def policy(self) -> _objects_pb2.PolicyMode:
+        """The policy of the two nodes, if only two remain. The default is `safe`."""
+
     def __init__(
         self,
         *,
         name: _builtins.str = ...,
+        policy: _objects_pb2.PolicyMode | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "policy", b"policy"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RemoveMemberRequest: _TypeAlias = RemoveMemberRequest  # noqa: Y015
+
+@_typing.final
+class SetPolicyRequest(_message.Message):
+    """Requests another policy for a two-node cluster."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POLICY_FIELD_NUMBER: _builtins.int
+    UNDO_FIELD_NUMBER: _builtins.int
+    undo: _builtins.bool
+    """Instead, return to the policy and the members from before the change in progress."""
+    @_builtins.property
+    def policy(self) -> _objects_pb2.PolicyMode: ...
+    def __init__(
+        self,
+        *,
+        policy: _objects_pb2.PolicyMode | None = ...,
+        undo: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy", "undo", b"undo"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetPolicyRequest: _TypeAlias = SetPolicyRequest  # noqa: Y015
+
+@_typing.final
+class SetPolicyResponse(_message.Message):
+    """Acknowledges that the change has begun."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetPolicyResponse: _TypeAlias = SetPolicyResponse  # noqa: Y015
+
+@_typing.final
+class ConfirmPolicyStepRequest(_message.Message):
+    """Reports a node's progress in a policy change."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    step: _builtins.int
+    obstacle: _builtins.str
+    """Why the node has not completed the step. Empty if it has."""
+    generation: _builtins.int
+    """The cluster generation to which the step belongs."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        step: _builtins.int = ...,
+        obstacle: _builtins.str = ...,
+        generation: _builtins.int = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "generation", b"generation", "node", b"node", "obstacle", b"obstacle", "step", b"step"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConfirmPolicyStepRequest: _TypeAlias = ConfirmPolicyStepRequest  # noqa: Y015
+
+@_typing.final
+class ConfirmPolicyStepResponse(_message.Message):
+    """Acknowledges the report."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConfirmPolicyStepResponse: _TypeAlias = ConfirmPolicyStepResponse  # noqa: Y015
 
 @_typing.final
 class ChangeMemberResponse(_message.Message):

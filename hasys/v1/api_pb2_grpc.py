@@ -76,6 +76,11 @@ class ResourcesStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.ChangeCopySetRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.ChangeCopySetResponse.FromString,
                 _registered_method=True)
+        self.ConfirmPolicyStep = channel.unary_unary(
+                '/hasys.v1.Resources/ConfirmPolicyStep',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ConfirmPolicyStepRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ConfirmPolicyStepResponse.FromString,
+                _registered_method=True)
         self.SaveFile = channel.unary_unary(
                 '/hasys.v1.Resources/SaveFile',
                 request_serializer=hasys_dot_v1_dot_api__pb2.SaveFileRequest.SerializeToString,
@@ -143,6 +148,13 @@ class ResourcesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ConfirmPolicyStep(self, request, context):
+        """Reports whether a node has completed a step of a policy change. Agents call this.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def SaveFile(self, request, context):
         """Stores the new content of a ConfigFile that was edited on the node that runs the group.
         """
@@ -192,6 +204,11 @@ def add_ResourcesServicer_to_server(servicer, server):
                     servicer.ChangeCopySet,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.ChangeCopySetRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.ChangeCopySetResponse.SerializeToString,
+            ),
+            'ConfirmPolicyStep': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConfirmPolicyStep,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ConfirmPolicyStepRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ConfirmPolicyStepResponse.SerializeToString,
             ),
             'SaveFile': grpc.unary_unary_rpc_method_handler(
                     servicer.SaveFile,
@@ -416,6 +433,33 @@ class Resources:
             '/hasys.v1.Resources/ChangeCopySet',
             hasys_dot_v1_dot_api__pb2.ChangeCopySetRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.ChangeCopySetResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ConfirmPolicyStep(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Resources/ConfirmPolicyStep',
+            hasys_dot_v1_dot_api__pb2.ConfirmPolicyStepRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ConfirmPolicyStepResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -1215,6 +1259,11 @@ class MaintenanceStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.RemoveMemberRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.ChangeMemberResponse.FromString,
                 _registered_method=True)
+        self.SetPolicy = channel.unary_unary(
+                '/hasys.v1.Maintenance/SetPolicy',
+                request_serializer=hasys_dot_v1_dot_api__pb2.SetPolicyRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.SetPolicyResponse.FromString,
+                _registered_method=True)
         self.Backup = channel.unary_stream(
                 '/hasys.v1.Maintenance/Backup',
                 request_serializer=hasys_dot_v1_dot_api__pb2.BackupRequest.SerializeToString,
@@ -1258,6 +1307,13 @@ class MaintenanceServicer:
 
     def RemoveMember(self, request, context):
         """Removes a member from the cluster.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SetPolicy(self, request, context):
+        """Begins to change the policy of a two-node cluster, or to undo the change in progress. The status shows the progress.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1309,6 +1365,11 @@ def add_MaintenanceServicer_to_server(servicer, server):
                     servicer.RemoveMember,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.RemoveMemberRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.ChangeMemberResponse.SerializeToString,
+            ),
+            'SetPolicy': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetPolicy,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.SetPolicyRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.SetPolicyResponse.SerializeToString,
             ),
             'Backup': grpc.unary_stream_rpc_method_handler(
                     servicer.Backup,
@@ -1413,6 +1474,33 @@ class Maintenance:
             '/hasys.v1.Maintenance/RemoveMember',
             hasys_dot_v1_dot_api__pb2.RemoveMemberRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.ChangeMemberResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetPolicy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Maintenance/SetPolicy',
+            hasys_dot_v1_dot_api__pb2.SetPolicyRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.SetPolicyResponse.FromString,
             options,
             channel_credentials,
             insecure,

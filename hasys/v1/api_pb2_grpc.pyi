@@ -50,6 +50,8 @@ class ResourcesStub:
     """Changes which replicas of a database may take over. The node that runs the group calls this."""
     ChangeCopySet: _grpc.UnaryUnaryMultiCallable[_api_pb2.ChangeCopySetRequest, _api_pb2.ChangeCopySetResponse]
     """Changes the in-sync set of a group's directories. The primary calls this, or a node that is becoming the primary."""
+    ConfirmPolicyStep: _grpc.UnaryUnaryMultiCallable[_api_pb2.ConfirmPolicyStepRequest, _api_pb2.ConfirmPolicyStepResponse]
+    """Reports whether a node has completed a step of a policy change. Agents call this."""
     SaveFile: _grpc.UnaryUnaryMultiCallable[_api_pb2.SaveFileRequest, _api_pb2.SaveFileResponse]
     """Stores the new content of a ConfigFile that was edited on the node that runs the group."""
 
@@ -74,6 +76,8 @@ class ResourcesAsyncStub(ResourcesStub):
     """Changes which replicas of a database may take over. The node that runs the group calls this."""
     ChangeCopySet: _aio.UnaryUnaryMultiCallable[_api_pb2.ChangeCopySetRequest, _api_pb2.ChangeCopySetResponse]  # type: ignore[assignment]
     """Changes the in-sync set of a group's directories. The primary calls this, or a node that is becoming the primary."""
+    ConfirmPolicyStep: _aio.UnaryUnaryMultiCallable[_api_pb2.ConfirmPolicyStepRequest, _api_pb2.ConfirmPolicyStepResponse]  # type: ignore[assignment]
+    """Reports whether a node has completed a step of a policy change. Agents call this."""
     SaveFile: _aio.UnaryUnaryMultiCallable[_api_pb2.SaveFileRequest, _api_pb2.SaveFileResponse]  # type: ignore[assignment]
     """Stores the new content of a ConfigFile that was edited on the node that runs the group."""
 
@@ -143,6 +147,14 @@ class ResourcesServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_api_pb2.ChangeCopySetResponse, _abc.Awaitable[_api_pb2.ChangeCopySetResponse]]:
         """Changes the in-sync set of a group's directories. The primary calls this, or a node that is becoming the primary."""
+
+    @_abc_1.abstractmethod
+    def ConfirmPolicyStep(
+        self,
+        request: _api_pb2.ConfirmPolicyStepRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ConfirmPolicyStepResponse, _abc.Awaitable[_api_pb2.ConfirmPolicyStepResponse]]:
+        """Reports whether a node has completed a step of a policy change. Agents call this."""
 
     @_abc_1.abstractmethod
     def SaveFile(
@@ -432,6 +444,8 @@ class MaintenanceStub:
     """
     RemoveMember: _grpc.UnaryUnaryMultiCallable[_api_pb2.RemoveMemberRequest, _api_pb2.ChangeMemberResponse]
     """Removes a member from the cluster."""
+    SetPolicy: _grpc.UnaryUnaryMultiCallable[_api_pb2.SetPolicyRequest, _api_pb2.SetPolicyResponse]
+    """Begins to change the policy of a two-node cluster, or to undo the change in progress. The status shows the progress."""
     Backup: _grpc.UnaryStreamMultiCallable[_api_pb2.BackupRequest, _api_pb2.BackupResponse]
     """Streams the complete state at one version: a header, the data, and the checksum in the last message."""
     ConfirmSite: _grpc.UnaryUnaryMultiCallable[_api_pb2.ConfirmSiteRequest, _api_pb2.ConfirmSiteResponse]
@@ -456,6 +470,8 @@ class MaintenanceAsyncStub(MaintenanceStub):
     """
     RemoveMember: _aio.UnaryUnaryMultiCallable[_api_pb2.RemoveMemberRequest, _api_pb2.ChangeMemberResponse]  # type: ignore[assignment]
     """Removes a member from the cluster."""
+    SetPolicy: _aio.UnaryUnaryMultiCallable[_api_pb2.SetPolicyRequest, _api_pb2.SetPolicyResponse]  # type: ignore[assignment]
+    """Begins to change the policy of a two-node cluster, or to undo the change in progress. The status shows the progress."""
     Backup: _aio.UnaryStreamMultiCallable[_api_pb2.BackupRequest, _api_pb2.BackupResponse]  # type: ignore[assignment]
     """Streams the complete state at one version: a header, the data, and the checksum in the last message."""
     ConfirmSite: _aio.UnaryUnaryMultiCallable[_api_pb2.ConfirmSiteRequest, _api_pb2.ConfirmSiteResponse]  # type: ignore[assignment]
@@ -495,6 +511,14 @@ class MaintenanceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_api_pb2.ChangeMemberResponse, _abc.Awaitable[_api_pb2.ChangeMemberResponse]]:
         """Removes a member from the cluster."""
+
+    @_abc_1.abstractmethod
+    def SetPolicy(
+        self,
+        request: _api_pb2.SetPolicyRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.SetPolicyResponse, _abc.Awaitable[_api_pb2.SetPolicyResponse]]:
+        """Begins to change the policy of a two-node cluster, or to undo the change in progress. The status shows the progress."""
 
     @_abc_1.abstractmethod
     def Backup(

@@ -5351,6 +5351,7 @@ class ClusterStatus(_message.Message):
     BEHIND_FIELD_NUMBER: _builtins.int
     REMOVED_SERVERS_FIELD_NUMBER: _builtins.int
     REPLACED_SERVERS_FIELD_NUMBER: _builtins.int
+    POLICY_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     timing_version: _builtins.int
     level: _builtins.int
@@ -5381,6 +5382,10 @@ class ClusterStatus(_message.Message):
         then. Their node certificates and administrator's certificates of earlier generations are rejected.
         """
 
+    @_builtins.property
+    def policy(self) -> Global___PolicyRecord:
+        """The two-node policy, once it has been changed or a third voter has come or gone. If absent, node.yaml applies."""
+
     def __init__(
         self,
         *,
@@ -5394,14 +5399,155 @@ class ClusterStatus(_message.Message):
         behind: _builtins.int = ...,
         removed_servers: _abc.Iterable[_builtins.str] | None = ...,
         replaced_servers: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        policy: Global___PolicyRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["ttl_max", b"ttl_max"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy", "ttl_max", b"ttl_max"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "cluster_id", b"cluster_id", "heir", b"heir", "history", b"history", "home", b"home", "level", b"level", "removed_servers", b"removed_servers", "replaced_servers", b"replaced_servers", "timing_version", b"timing_version", "ttl_max", b"ttl_max"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "cluster_id", b"cluster_id", "heir", b"heir", "history", b"history", "home", b"home", "level", b"level", "policy", b"policy", "removed_servers", b"removed_servers", "replaced_servers", b"replaced_servers", "timing_version", b"timing_version", "ttl_max", b"ttl_max"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterStatus: _TypeAlias = ClusterStatus  # noqa: Y015
+
+@_typing.final
+class PolicyRecord(_message.Message):
+    """Holds the policy of a cluster and the progress of a change. See docs/guides/two-nodes-changes.md."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ObstaclesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    MODE_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
+    PREVIOUS_FIELD_NUMBER: _builtins.int
+    TARGET_FIELD_NUMBER: _builtins.int
+    ORIGIN_FIELD_NUMBER: _builtins.int
+    MEMBER_FIELD_NUMBER: _builtins.int
+    CONFIRMED_FIELD_NUMBER: _builtins.int
+    OBSTACLES_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    step: _builtins.int
+    """Increases whenever `mode` changes."""
+    member: _builtins.str
+    """The third member. It joins if `target` has no policy, and leaves otherwise."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def mode(self) -> Global___PolicyMode: ...
+    @_builtins.property
+    def previous(self) -> Global___PolicyMode:
+        """The mode before this one, for as long as a node may still follow it."""
+
+    @_builtins.property
+    def target(self) -> Global___PolicyMode:
+        """The mode at which the change ends. Absent if no change is in progress."""
+
+    @_builtins.property
+    def origin(self) -> Global___PolicyMode:
+        """The mode at which the change began."""
+
+    @_builtins.property
+    def confirmed(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes that have completed the step."""
+
+    @_builtins.property
+    def obstacles(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """Why a node has not completed the step."""
+
+    def __init__(
+        self,
+        *,
+        mode: Global___PolicyMode | None = ...,
+        step: _builtins.int = ...,
+        previous: Global___PolicyMode | None = ...,
+        target: Global___PolicyMode | None = ...,
+        origin: Global___PolicyMode | None = ...,
+        member: _builtins.str = ...,
+        confirmed: _abc.Iterable[_builtins.str] | None = ...,
+        obstacles: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["mode", b"mode", "origin", b"origin", "previous", b"previous", "target", b"target"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "confirmed", b"confirmed", "member", b"member", "mode", b"mode", "obstacles", b"obstacles", "origin", b"origin", "previous", b"previous", "step", b"step", "target", b"target"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PolicyRecord: _TypeAlias = PolicyRecord  # noqa: Y015
+
+@_typing.final
+class PolicyMode(_message.Message):
+    """Describes a policy with its settings, or an intermediate stage between two policies."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class SettingsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    POLICY_FIELD_NUMBER: _builtins.int
+    STAGE_FIELD_NUMBER: _builtins.int
+    SETTINGS_FIELD_NUMBER: _builtins.int
+    SEALED_FILES_FIELD_NUMBER: _builtins.int
+    policy: _builtins.str
+    """The two-node policy. If empty, a majority decides."""
+    stage: _builtins.str
+    """During a change: disarmed, tokens or leases. Otherwise empty."""
+    sealed_files: _builtins.str
+    """The credentials of a bucket, encrypted with a key that only voters have."""
+    @_builtins.property
+    def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """Fields of node.yaml, such as `arbiter`. If empty, each node's own file applies."""
+
+    def __init__(
+        self,
+        *,
+        policy: _builtins.str = ...,
+        stage: _builtins.str = ...,
+        settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        sealed_files: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy", "sealed_files", b"sealed_files", "settings", b"settings", "stage", b"stage"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PolicyMode: _TypeAlias = PolicyMode  # noqa: Y015
 
 @_typing.final
 class Operation(_message.Message):

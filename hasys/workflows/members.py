@@ -114,7 +114,7 @@ async def evacuate_and_remove(client: Client, name: str, on_progress: ProgressCa
 def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterable[pb.Group], policy: str) -> None:
     """Raise :class:`Refused` if the member could not be removed in the end. Call this before any group is moved."""
     others = [view for view in members if view.name != name]
-    if policy:
+    if policy and len(others) < 2:
         raise Refused(
             msg(
                 "member_workflow.two_node_policy",

@@ -45,12 +45,16 @@ def maintenance_service(world: World, leader: str) -> MaintenanceService:
             on_members_change=lambda callback: None,
             is_membership_committed=core.changer.is_latest_change_committed,
             live_voters=core.live_voters,
+            learners=lambda: core.membership.learners,
             check_removal=lambda name: core.check_member_removable(machine.to_local(world.now), name),
             transfer_leadership=transfer_leadership,
         ),
     )
     voters = tuple(Member(name, "Voter", ()) for name in world.machines)
-    config = cast(NodeConfig, SimpleNamespace(members=voters, voters=voters, name=leader, policy=""))
+    config = cast(
+        NodeConfig,
+        SimpleNamespace(members=voters, voters=voters, name=leader, initial_policy="", policy_step=(0, 0), etcd=None),
+    )
     state = ClusterStateMachine()
     directory = MemberRegistry(config, state, engine)
     directory.refresh()

@@ -352,9 +352,22 @@ class Client(ServerPool):
             "/hasys.v1.Maintenance/AddMember", request, api_pb2.ChangeMemberResponse, timeout, changes=True
         )
 
-    async def remove_member(self, name: str, *, timeout: float = MEMBERS_TIMEOUT) -> api_pb2.ChangeMemberResponse:
-        """Remove a member. Raise ``NotFound`` if it does not exist, or ``Refused`` with the reason."""
-        request = api_pb2.RemoveMemberRequest(name=name)
+    async def set_policy(self, policy: pb.PolicyMode | None, *, timeout: float = TIMEOUT) -> None:
+        """Begin to change the policy of a two-node cluster, or with None to undo the change in progress.
+
+        The change is complete when the status has no ``policy_change``. Raise ``Refused`` with the reason.
+        """
+        request = api_pb2.SetPolicyRequest(policy=policy, undo=policy is None)
+        await self.call("/hasys.v1.Maintenance/SetPolicy", request, api_pb2.SetPolicyResponse, timeout, changes=True)
+
+    async def remove_member(
+        self, name: str, *, timeout: float = MEMBERS_TIMEOUT, policy: pb.PolicyMode | None = None
+    ) -> api_pb2.ChangeMemberResponse:
+        """Remove a member. Raise ``NotFound`` if it does not exist, or ``Refused`` with the reason.
+
+        If two servers remain, they get ``policy``, or else the policy ``safe``.
+        """
+        request = api_pb2.RemoveMemberRequest(name=name, policy=policy)
         return await self.call(
             "/hasys.v1.Maintenance/RemoveMember", request, api_pb2.ChangeMemberResponse, timeout, changes=True,
             absent=lambda: api_pb2.ChangeMemberResponse(),

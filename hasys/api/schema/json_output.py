@@ -64,6 +64,7 @@ def _cluster_json(cluster: api.ClusterView) -> dict[str, Any]:
             "voters",
             "profile",
             "policy",
+            "policy_change",
             "home",
             "rival",
             "heir",

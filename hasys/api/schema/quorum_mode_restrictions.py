@@ -20,7 +20,8 @@ _ALONE_ALLOWED = "alone-allowed"
 """The two-node policy under which both nodes may serve at once."""
 _DATABASE_NEEDS_WITNESS = msg(
     "validation.database_needs_witness",
-    "two members cannot record which replica is current while one is unreachable: create the cluster with a witness",
+    "two members cannot record which replica is current while one is unreachable: add a witness, or run "
+    "'hasys policy set safe'",
 )
 _ONLY_SYNCHRONOUS = msg(
     "validation.two_nodes_only_synchronous",
@@ -29,7 +30,7 @@ _ONLY_SYNCHRONOUS = msg(
 _BOTH_MAY_WRITE_REQUIRED = msg(
     "validation.both_may_write_required",
     "with policy alone-allowed, both nodes write while the link between them is down, and the files of one "
-    "are quarantined later: set bothMayWrite: true, or create the cluster with a witness",
+    "are quarantined later: set bothMayWrite: true, or add a witness",
 )
 
 
@@ -40,14 +41,16 @@ def check_two_node_replication(
     objects = list(objects)
     if policy == GATEWAY:
         yield from _check_group_count(objects, view)
+    if not policy and not _has_two_voters(view):  # A policy also applies while a third voter is joining or leaving.
+        return
     for obj in objects:
         lacks_consent = obj.HasField("replicated_directory") and not obj.replicated_directory.spec.both_may_write
-        if obj.HasField("postgresql") and _has_two_voters(view):
+        if obj.HasField("postgresql"):
             if obstacle := _find_database_obstacle(policy, level):
                 yield Fault(ref_of(obj), "kind", obstacle)
             elif obj.postgresql.spec.replication != pb.PostgreSQLSpec.Synchronous:
                 yield Fault(ref_of(obj), "spec.replication", _ONLY_SYNCHRONOUS)
-        elif policy == _ALONE_ALLOWED and lacks_consent and _has_two_voters(view):
+        elif policy == _ALONE_ALLOWED and lacks_consent:
             yield Fault(ref_of(obj), "spec.bothMayWrite", _BOTH_MAY_WRITE_REQUIRED)
 
 
@@ -72,8 +75,8 @@ def _find_database_obstacle(policy: str, level: int) -> str:
     if policy == _ALONE_ALLOWED:
         return msg(
             "validation.database_with_alone_allowed",
-            "with policy alone-allowed, both nodes would run a primary while the link between them is down: create "
-            "the cluster with a witness, or with policy safe or arbiter",
+            "with policy alone-allowed, both nodes would run a primary while the link between them is down: add a "
+            "witness, or use policy safe, gateway or arbiter",
         )
     if level < cluster_level.POSTGRESQL_OPERATIONS:
         feature = msg("validation.feature_two_node_database", "PostgreSQL on two nodes without a witness")

@@ -122,7 +122,7 @@ class ApiServer:
             writer,
             streams,
             metrics,
-            config.policy,
+            config.initial_policy,
             in_etcd=config.etcd is not None,
             initial_timing=config.initial_cluster_timing(),
         )

@@ -12,6 +12,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import TAKEOVER_POLICIES
+from hasys.lease.policy_change import PolicyRecord
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.in_sync_set import Add, Begin, Change, Drop, GiveBack, Report, Settle, apply_change
@@ -22,14 +23,13 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def plan_in_sync_set_change(
-    request: api_pb2.ChangeCopySetRequest, machine: ClusterStateMachine, policy: str = ""
+    request: api_pb2.ChangeCopySetRequest, machine: ClusterStateMachine, policy: PolicyRecord
 ) -> tuple[store_pb2.Mutation | None, api_pb2.ChangeCopySetResponse]:
     """Return the store mutation and the response for a request to change which directory replicas are in sync.
 
     The mutation is None if the change is refused.
 
-    The response carries the new record, or the current one after a refusal. ``policy`` is the policy of a two-node
-    cluster without a witness.
+    The response carries the new record, or the current one after a refusal.
     """
     stored = machine.get(Ref("Group", "", request.group))
     if stored is None:
@@ -51,11 +51,13 @@ def plan_in_sync_set_change(
         set_prose(response, refused=refusal)
         return None, response
     try:
-        assigned = assignment.node if policy in TAKEOVER_POLICIES else None
+        assigned = assignment.node if policy.mode.policy in TAKEOVER_POLICIES else None
         updated = apply_change(record.directories, change, request.node, request.epoch, request.generation, assigned)
     except Refused as e:
         set_prose(response, refused=str(e))
         return None, response
+    if policy.step and isinstance(change, Begin | Report):  # The request may date from another mode.
+        updated = replace(updated, kept=policy.mode.may_have_tokens and (updated.kept or isinstance(change, Begin)))
     new = pb.Object()
     new.CopyFrom(stored)
     write_record(replace(record, directories=updated), new, now())

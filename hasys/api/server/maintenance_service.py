@@ -6,18 +6,24 @@ import asyncio
 import hashlib
 import ipaddress
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
+from hasys.api.schema.policy_record_conversion import mode_of
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.call_context import CallContext, CommandWriter
+from hasys.api.server.policy_change_requests import PolicyChangePlanner
 from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTERS, RAFT_PORT, Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec
+from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
 from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import encode_codes, msg
-from hasys.model.errors import NotFound, Refused, Unavailable
+from hasys.model.errors import Conflict, NotFound, Refused, TimedOut, Unavailable
+from hasys.store import cluster_policy
 from hasys.store.interfaces import ReconfigurableEngine
+from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.sites import switchover
 from hasys.store.state_machine import ClusterStateMachine
@@ -28,6 +34,9 @@ MEMBER_CHANGE_TIMEOUT = 10.0
 """The seconds that a membership change may wait for a majority."""
 CONFIRM_TIMEOUT = 2.0
 """The seconds that a backup waits for a majority to confirm that this member leads."""
+POLL_SECONDS = 0.05
+MAX_POLICY_ATTEMPTS = 5
+"""How often a request writes the policy record, which the steps of a change in progress write as well."""
 BACKUP_CHUNK_BYTES = 256 * 1024
 """The size of one data message of a backup."""
 
@@ -58,12 +67,12 @@ class MaintenanceService:
         """Add a member or change its addresses. Raise ``Invalid`` or ``Refused`` if that is not possible."""
         call.caller.require_admin(msg("permission.change_members", "change the membership"))
         member = self._validated_member(request)
-        if self._directory.get(member.name) is None:
-            self._check_no_two_node_policy()
         if member.site and self._machine.cluster_level < cluster_level.SITES:
             raise Refused(
                 cluster_level.upgrade_required_message(msg("feature.remote_site", "a remote site"), cluster_level.SITES)
             )
+        if self._directory.get(member.name) is None:
+            await self._change_policy(call, lambda planner: planner.add(member))
         if member.has_store:
             await self._engine.add_member(member, timeout=MEMBER_CHANGE_TIMEOUT)
             call.committed = True
@@ -92,17 +101,69 @@ class MaintenanceService:
             raise NotFound(
                 msg("api.member_not_found", "{node!r} is not a member of this cluster", node=request.name[:80])
             )
-        self._check_no_two_node_policy()
+        requested = mode_of(request.policy) if request.HasField("policy") else None
+        leaves_two_nodes = self._planner().remove(member.name, requested) is not None
         self._check_node_not_used_by_groups(member.name)
         if not member.has_store:
             await self._writer.write(call, [store_pb2.Mutation(delete=pb.Key(kind="Node", name=member.name))])
             return self._member_change_response()
         if member.name == self._config.name:
             await self._step_down_before_removal()
-        await self._engine.remove_member(member.name, timeout=MEMBER_CHANGE_TIMEOUT)
+        if leaves_two_nodes:
+            self._engine.check_removal(member.name)
+            await self._change_policy(call, lambda planner: planner.remove(member.name, requested))
+            await self._wait_for_removal(member.name)
+        else:
+            await self._engine.remove_member(member.name, timeout=MEMBER_CHANGE_TIMEOUT)
         call.committed = True
         self._directory.refresh()
         return self._member_change_response()
+
+    async def _wait_for_removal(self, name: str) -> None:
+        """Wait until the policy change has removed its member, which it does once both nodes can do without it."""
+        deadline = asyncio.get_running_loop().time() + MEMBER_CHANGE_TIMEOUT
+        while self._directory.get(name) is not None or not self._engine.is_membership_committed():
+            if self._engine.leadership_proof() is None:
+                raise Unavailable(msg("api.not_leader", "this server is no longer the leader: try again"))
+            if asyncio.get_running_loop().time() > deadline:
+                record, members = self._planner().record, self._directory.members
+                change = cluster_policy.describe_change(record, members, self._engine.status().voters)
+                raise TimedOut(
+                    msg("api.removal_continues", "{node} is still a member; {change}", node=name, change=change)
+                )
+            await asyncio.sleep(POLL_SECONDS)
+
+    async def set_policy(self, request: api_pb2.SetPolicyRequest, call: CallContext) -> api_pb2.SetPolicyResponse:
+        """Begin or undo a change of the two-node policy. Raise ``Invalid`` or ``Refused`` if that is not possible."""
+        call.caller.require_admin(msg("permission.change_policy", "change the two-node policy"))
+        if not request.undo:
+            await self._change_policy(call, lambda planner: planner.set_policy(mode_of(request.policy)))
+            return api_pb2.SetPolicyResponse()
+        record = self._planner().undo()
+        if record.member and record.target != MAJORITY_MODE:
+            self._check_node_not_used_by_groups(record.member)
+        await self._change_policy(call, PolicyChangePlanner.undo)
+        return api_pb2.SetPolicyResponse()
+
+    def _planner(self) -> PolicyChangePlanner:
+        return PolicyChangePlanner(self._config, self._machine, self._directory.members, self._engine.learners())
+
+    async def _change_policy(
+        self, call: CallContext, plan: Callable[[PolicyChangePlanner], PolicyRecord | None]
+    ) -> None:
+        """Store the record that ``plan`` returns, and plan again if the change in progress has advanced meanwhile."""
+        for part in range(MAX_POLICY_ATTEMPTS):
+            record = plan(planner := self._planner())
+            if record is None or record == planner.record:
+                return
+            event = cluster_event(
+                "PolicyChangeStarted", name=self._config.cluster, policy=str(record.target), actor=call.caller.actor
+            )
+            mutations = [cluster_policy.write_record(self._machine, record), store_pb2.Mutation(record=event)]
+            with suppress(Conflict):
+                await self._writer.write(call, mutations, part=part)
+                return
+        raise Unavailable(msg("api.membership_change_pending", "a membership change is not committed yet: try again"))
 
     async def _step_down_before_removal(self) -> None:
         name = self._config.name
@@ -238,20 +299,6 @@ class MaintenanceService:
                         )
                     )
 
-    def _check_no_two_node_policy(self) -> None:
-        """Refuse membership changes under a two-node policy, because all guards and stores must always follow the same
-        rules.
-        """
-        if self._config.policy:
-            raise Refused(
-                msg(
-                    "api.two_node_membership_fixed",
-                    "policy {policy} is tied to the current two nodes: to change the members, stop both, "
-                    "create a new cluster with 'hasys init' and apply the manifests there",
-                    policy=self._config.policy,
-                )
-            )
-
     def _member_change_response(self) -> api_pb2.ChangeMemberResponse:
         warnings = self._quorum_warnings()
         return api_pb2.ChangeMemberResponse(
@@ -263,6 +310,8 @@ class MaintenanceService:
         voters = [m.name for m in self._directory.members if m.is_voter and m.name not in learners]
         future_voters = len(voters) + len(learners)
         if future_voters == 2:
+            if self._planner().record.mode.policy:
+                return []
             return [
                 msg(
                     "api.two_voters",

@@ -97,6 +97,7 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Resources/ChangeCopySet", ""): _admin_rule(
         msg("permission.change_replicas", "change replica records"), NodeAccess.ITSELF
     ),
+    ("Resources/ConfirmPolicyStep", ""): _admin_rule(msg("permission.report", "report status"), NodeAccess.ITSELF),
     ("Resources/SaveFile", ""): _admin_rule(msg("permission.save_files", "save files"), NodeAccess.ITSELF),
     ("Operations/Create", "Switchover"): _operation_rule(msg("permission.switchover", "move groups")),
     ("Operations/Create", "Pause"): _operation_rule(msg("permission.pause", "pause groups")),
@@ -145,6 +146,7 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Maintenance/ListMembers", ""): _READ,
     ("Maintenance/AddMember", ""): _admin_rule(msg("permission.change_members", "change the membership")),
     ("Maintenance/RemoveMember", ""): _admin_rule(msg("permission.change_members", "change the membership")),
+    ("Maintenance/SetPolicy", ""): _admin_rule(msg("permission.change_policy", "change the two-node policy")),
     ("Maintenance/Backup", ""): _admin_rule(msg("permission.backup", "create a backup")),
     ("Maintenance/ConfirmSite", ""): _admin_rule(
         msg("permission.confirm_site", "confirm that no other site is serving")

@@ -13,6 +13,8 @@ from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKin
 from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_kind, unwrap, unwrap_resource
+from hasys.api.schema.policy_record_conversion import policy_record_of
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_two_node_replication
 from hasys.api.schema.resource_claims import exclude_blocked_objects, find_blocking_resources, find_replaced
@@ -28,10 +30,13 @@ from hasys.api.server.major_version_updates import is_version_change, plan_versi
 from hasys.api.server.replica_record_updates import plan_record_change, plan_record_replacement
 from hasys.api.server.report_transit_time import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
+from hasys.config.policy_mode import Mode
+from hasys.lease.policy_change import PolicyRecord
 from hasys.model import cluster_level, compat
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, HasysError, NotFound
 from hasys.model.timing import Timing
+from hasys.store import cluster_policy
 from hasys.store.commit_and_node_metrics_cache import MAX_REPORTS_PER_SECOND, StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.state_machine import ClusterStateMachine
@@ -74,8 +79,12 @@ class ResourcesService:
         self._writer = writer
         self._streams = streams
         self._metrics = metrics
-        self._policy, self._in_etcd = policy, in_etcd
+        self._initial_mode, self._in_etcd = Mode(policy), in_etcd
         self._delays = DelayEstimator(time.monotonic)
+
+    @property
+    def _policy(self) -> PolicyRecord:
+        return policy_record_of(self._machine.cluster()) or PolicyRecord(self._initial_mode)
 
     # ------------------------------------------------------------ reads
     async def get(self, request: api_pb2.GetRequest, call: CallContext) -> pb.Object:
@@ -180,7 +189,7 @@ class ResourcesService:
                     resource, None if before is None else unwrap_resource(before), self._machine.cluster_level
                 )
             if obj.HasField("cluster"):
-                complete_timing(obj.cluster, self._machine.cluster(), self._policy, self._initial_timing)
+                complete_timing(obj.cluster, self._machine.cluster(), self._policy.mode.policy, self._initial_timing)
         if unreported := nodes_missing_interface_report(request.objects, self._machine, self._metrics):
             await self._metrics.wait_for_reports(unreported, REPORT_WAIT_SECONDS)
         if faults := list(infer_interfaces(request.objects, self._machine, self._metrics)):
@@ -217,9 +226,10 @@ class ResourcesService:
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []
         faults = check_objects(request.objects, self._machine, removed=frozenset(pruned))
-        faults = faults or list(
-            check_two_node_replication(request.objects, self._machine, self._policy, self._machine.cluster_level)
-        )
+        for policy in cluster_policy.applicable_policies(self._policy):
+            faults = faults or list(
+                check_two_node_replication(request.objects, self._machine, policy, self._machine.cluster_level)
+            )
         faults = faults or list(check_ttl_for_etcd(request.objects if self._in_etcd else ()))
         faults = faults or list(check_address_conflicts(request.objects, self._machine, self._metrics))
         faults = faults or [
@@ -373,7 +383,7 @@ class ResourcesService:
             if is_version_change(request):
                 mutations, record = plan_version_change(request, self._machine)
             elif request.HasField("put"):
-                mutation, record = plan_record_replacement(request, self._machine, self._policy)
+                mutation, record = plan_record_replacement(request, self._machine, self._policy.mode)
                 mutations = [mutation]
             else:
                 mutation, record = plan_record_change(request, self._machine)
@@ -399,6 +409,22 @@ class ResourcesService:
             if mutation is not None:
                 await self._writer.write(call, [mutation], part=part)
             return response
+
+        return await _retry_write_on_errors(write, Conflict)
+
+    async def confirm_policy_step(
+        self, request: api_pb2.ConfirmPolicyStepRequest, call: CallContext
+    ) -> api_pb2.ConfirmPolicyStepResponse:
+        """Record a node's progress in a policy change. A report on any other step is ignored."""
+        call.caller.require_node(request.node, msg("permission.report", "report status"))
+
+        async def write(part: int) -> api_pb2.ConfirmPolicyStepResponse:
+            record, cluster = self._policy, self._machine.cluster()
+            updated = record.with_report(request.node, request.step, get_prose(request, "obstacle"))
+            is_current = cluster is not None and cluster.status.history == request.generation
+            if is_current and updated != record and self._machine.node(request.node) is not None:
+                await self._writer.write(call, [cluster_policy.write_record(self._machine, updated)], part=part)
+            return api_pb2.ConfirmPolicyStepResponse()
 
         return await _retry_write_on_errors(write, Conflict)
 

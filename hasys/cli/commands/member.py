@@ -21,7 +21,7 @@ from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
 from hasys.cli.output_translation import echo, translate, warn
-from hasys.config import Member, NodeConfig, endpoint
+from hasys.config import SAFE, Member, NodeConfig, endpoint
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
@@ -33,6 +33,7 @@ from hasys.node.join_server import remove_member_dir
 from hasys.node.join_server_launcher import invite_members, load_local_member
 from hasys.node.member_machine_verification import load_local_members
 from hasys.node.new_member import NewMember, create_member_dir
+from hasys.node.peer_replacement import has_third_voter
 from hasys.node.post_join_cluster_summary import describe_groups_without_node, probe_raft_port
 from hasys.util import grpc_event_loop
 from hasys.util.files import lock_directory
@@ -42,6 +43,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_nodes import list_groups, list_groups_of_node, node_names
 from hasys.workflows.member_replacement import include_node, replace_member
 from hasys.workflows.members import add_member, check_no_group_stranded, remove_from_groups
+from hasys.workflows.policy_changes import describe_policy, wait_for_policy_change
 
 _ROLES = ("Voter", "Witness", "Observer")
 _CA_OPTION = click.option(
@@ -138,6 +140,8 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
     A voter or witness first copies the log and votes once it has caught up. If the member already exists, its addresses
     are changed.
 
+    A two-node cluster keeps its policy until the third voter has joined. From then on, a majority decides.
+
     Existing groups do not use the new member until you run 'hasys member include'.
     """
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
@@ -184,14 +188,27 @@ def include(name: str, groups: Sequence[str], yes: bool, timeout: float) -> None
 @member.command()
 @click.argument("name", type=NODE)
 @click.option("--update-groups", is_flag=True, help="First remove the member from the groups that list it.")
+@timeout_option("1m", "for two remaining servers to adopt their policy")
 @context_option
-def remove(name: str, update_groups: bool) -> None:
+def remove(name: str, update_groups: bool, timeout: float) -> None:
     """Remove a member permanently.
 
     The command is refused if the cluster would lose its majority of live members, or while any group can run on the
     member. With --update-groups, it is refused only if the member runs a group, or is the only one that can.
+
+    If only two servers remain, they continue with the policy safe. Use 'hasys policy set' to choose another.
     """
-    _print_membership(grpc_event_loop.run(_remove_member(name, update_groups)))
+    response, cluster = grpc_event_loop.run(_remove_member(name, update_groups, timeout))
+    _print_membership(response)
+    if cluster.policy:
+        echo(describe_policy(cluster))
+    if cluster.policy == SAFE:
+        warn(
+            msg(
+                "cli_member.no_automatic_failover",
+                "warning: no group fails over automatically now; see 'hasys policy set --help' for other policies",
+            )
+        )
     echo(
         msg(
             "cli_member.removed",
@@ -262,7 +279,7 @@ def _prepare_local_server(*, needs_ca: bool) -> NodeConfig | None:
     cluster_dir = context_path().expanduser().resolve()
     cluster_dir = cluster_dir.parent if cluster_dir.is_dir() else cluster_dir.parent.parent
     for config in load_local_members(cluster_dir.glob("*/node.yaml"))[:1]:
-        if config.policy:
+        if config.policy and not has_third_voter(config):
             if needs_ca and not (cluster_dir / "ca" / "ca.key").exists():
                 raise Refused(
                     msg(
@@ -413,12 +430,17 @@ def _member_fields(m: Member) -> dict[str, Any]:
     }  # fmt: skip
 
 
-async def _remove_member(name: str, update_groups: bool) -> api.ChangeMemberResponse:
+async def _remove_member(
+    name: str, update_groups: bool, timeout: float
+) -> tuple[api.ChangeMemberResponse, api.ClusterView]:
     async with cluster_connection.connect() as client:
         if update_groups:
             check_no_group_stranded(name, await list_groups(client))
             await remove_from_groups(client, name, echo)
-        return await client.remove_member(name)
+        response = await client.remove_member(name)
+        if len(response.members) > 2:
+            return response, api.ClusterView()
+        return response, await wait_for_policy_change(client, timeout, echo)
 
 
 async def _replace_member(old: str, new: NewMember, timeout: float) -> api.ChangeMemberResponse:

@@ -159,6 +159,8 @@ def _cluster_summary(cluster: api.ClusterView) -> SummaryLine:
         items += [_translated_text(detection)]
     if cluster.policy:
         items += [_translated_text(msg("status_view.policy", "policy {policy}", policy=cluster.policy))]
+    if cluster.policy_change:
+        items += [_translated_text(get_prose(cluster, "policy_change"), style="bold yellow")]
     if bound := format_failover_bound(cluster):
         items += [_translated_text(msg("status_view.failover_bound", "failover within {bound}", bound=bound))]
     return SummaryLine(items)

@@ -102,7 +102,7 @@ class PostgresContext:
     open_replica: ReplicaFactory
     """The result of :func:`make_replica_factory`, or a fake in tests."""
     two_nodes: TwoNodeContext | None = None
-    """Set in a cluster of two nodes without a witness."""
+    """Used while the cluster has a two-node policy."""
 
 
 def derive_replication_password(secret: Path, group: str, name: str) -> str:
@@ -167,11 +167,8 @@ class ManagedReplica(ReplicaRecordClient):
         """Whether a driver has begun to run the primary, and has not stopped it yet."""
         self.keeper: TwoNodeRecordKeeper | None = None
         """The keeper of this node's copy of the record, in a cluster of two nodes without a witness."""
-        if context.two_nodes is not None:
-            self.keeper = TwoNodeRecordKeeper(
-                context.node, resource, context.cache, context.store, context.two_nodes, self._is_promoted
-            )
-            context.tasks.start_soon(self.keeper.run)
+        self._resource = resource
+        self._update_keeper()
         self._opening = anyio.Lock()
         self._opened_cluster = ""
         """The instance that :meth:`get_replica` last tried to open."""
@@ -204,6 +201,32 @@ class ManagedReplica(ReplicaRecordClient):
         return group.status.assignment.stopped
 
     # ------------------------------------------------------------ the record with two nodes
+    def _update_keeper(self) -> None:
+        """Start or end the keeper, according to the node's mode."""
+        context, two_nodes = self._context, self._context.two_nodes
+        is_needed = two_nodes is not None and two_nodes.get_mode().may_have_tokens
+        if two_nodes is not None and is_needed and self.keeper is None:
+            self.keeper = TwoNodeRecordKeeper(
+                context.node, self._resource, context.cache, context.store, two_nodes, self._is_promoted
+            )
+            context.tasks.start_soon(self.keeper.run)
+        elif not is_needed and self.keeper is not None:
+            context.tasks.start_soon(self.keeper.close)
+            self.keeper = None
+
+    def on_policy_change(self) -> None:
+        if not self._released.is_set():
+            self._update_keeper()
+        if self.keeper is not None:
+            self.keeper.on_policy_change()
+
+    @property
+    def is_known_to_store(self) -> bool:
+        """Whether the store has every change that this node has made to the record, and a primary here owns it."""
+        if self.keeper is None:
+            return True
+        return self.keeper.is_known_to_store and (not self._is_driven or self.record.owner == self._context.node)
+
     @property
     def record(self) -> ReplicaRecord:
         return super().record if self.keeper is None else self.keeper.record
@@ -214,13 +237,13 @@ class ManagedReplica(ReplicaRecordClient):
             raise Refused(
                 msg("major_upgrade.instance_changed", "the database now uses {cluster}", cluster=self.cluster_name)
             )
-        if self.keeper is None:
+        if (keeper := self.keeper) is None:
             return await super().request_change(change, epoch)
-        if isinstance(change, Begin | Lead | Pair | Replace):
-            return await self.keeper.apply(change, epoch)
-        await self.keeper.synchronize()  # Every other change needs both nodes.
+        if isinstance(change, Begin | Lead | Pair | Replace) and keeper.may_change_alone:
+            return await keeper.apply(change, epoch)
+        await keeper.synchronize()  # Every other change needs a majority.
         await super().request_change(change, epoch)
-        await self.keeper.synchronize()
+        await keeper.synchronize()
         return self.record
 
     async def acquire_record(self, epoch: int, on_wait: Callable[[str], None]) -> None:
@@ -538,13 +561,23 @@ class PostgresReplicaManager:
 
     def can_take_over(self, group: str) -> bool:
         """Return whether this node of a two-node cluster has every commit of the group's databases."""
-        resources = self._context.cache.resources(group).values()
-        replicas = (
-            self.get_or_create_replica(resource)
-            for resource in resources
-            if isinstance(resource, pb.PostgreSQL) and not resource.metadata.HasField("deleting")
-        )
+        replicas = self._desired_replicas(group)
         return all(replica.keeper is None or replica.keeper.can_take_over for replica in replicas)
+
+    def on_policy_change(self) -> None:
+        for replica in self._replicas.values():
+            replica.on_policy_change()
+
+    def is_known_to_store(self, group: str) -> bool:
+        """Return whether the store has every change that this node has made to the records of the group."""
+        return all(replica.is_known_to_store for replica in self._desired_replicas(group))
+
+    def _desired_replicas(self, group: str) -> list[ManagedReplica]:
+        return [
+            self.get_or_create_replica(resource)
+            for resource in self._context.cache.resources(group).values()
+            if isinstance(resource, pb.PostgreSQL) and not resource.metadata.HasField("deleting")
+        ]
 
     def _wake_record_keepers(self, group: str) -> None:
         for replica in self.replicas_of(group) if self._context.two_nodes else ():

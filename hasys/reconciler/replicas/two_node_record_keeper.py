@@ -14,6 +14,8 @@ from typing import Protocol
 import anyio
 from anyio import to_thread
 
+from hasys.config import SAFE
+from hasys.config.policy_mode import Mode
 from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import Begin, Change, ReplicaRecord, apply_change
 from hasys.model.errors import HasysError, Refused, Unavailable
@@ -57,6 +59,8 @@ class TwoNodeContext:
     """:meth:`hasys.reconciler.replicas.standalone_flag.StandaloneFlag.set`, or None without an arbiter disk."""
     on_change: Callable[[], None]
     """Called when the groups that this node could take over may have changed."""
+    get_mode: Callable[[], Mode] = lambda: Mode(SAFE)
+    """Returns the mode that the node follows now."""
 
 
 class TwoNodeRecordKeeper:
@@ -100,6 +104,22 @@ class TwoNodeRecordKeeper:
         is_candidate = record.partner == self._node or record.owner == self._node
         return bool(record.system) and is_candidate and record.can_serve(self._node)
 
+    @property
+    def may_change_alone(self) -> bool:
+        """Whether the owner may use :meth:`apply`. During a change to or from three voters, the store decides."""
+        return bool(self._context.get_mode().policy)
+
+    @property
+    def is_known_to_store(self) -> bool:
+        """Whether the copy is the store's record, and no change to it is under way."""
+        is_busy = self._file_lock.locked() or self._store_lock.locked()
+        return not is_busy and not self._local.is_pending and self._local.record == self._cached_record()
+
+    def on_policy_change(self) -> None:
+        """Record that the new policy's arbiter does not know yet whether the other replica is in sync."""
+        self._may_be_standalone = True
+        self.wake()
+
     def wake(self) -> None:
         """Compare the copy with the object cache now."""
         self._wake.set()
@@ -120,7 +140,7 @@ class TwoNodeRecordKeeper:
                     await self._wake.wait()
 
     async def close(self) -> None:
-        """End :meth:`run` and remove the copy. Call this when the node no longer has the database."""
+        """End :meth:`run` and remove the copy. Call this when the node no longer has the database, or no policy."""
         self._scope.cancel()
         async with self._file_lock:
             try:
@@ -176,7 +196,7 @@ class TwoNodeRecordKeeper:
         reason for a wait.
         """
         await self._consume_override_marker()  # It concerned an earlier wait.
-        while True:
+        while not self._scope.cancel_called:
             try:
                 if await self._try_to_acquire(epoch, on_wait, is_running=is_running):
                     break
@@ -212,7 +232,7 @@ class TwoNodeRecordKeeper:
             return True
         await self.synchronize(request=True)
         while self._local.record.requester == self._node:
-            if not context.leader_uptime():
+            if not context.leader_uptime() or self._scope.cancel_called:
                 return False
             if anyio.current_time() > now + IDLE_SECONDS:
                 on_wait(

@@ -18,6 +18,7 @@ from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.config import GATEWAY, NodeConfig
 from hasys.lease.leader_view_of_guards import NodeFacts
+from hasys.lease.policy_change import PolicyRecord
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
@@ -33,6 +34,7 @@ from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant
 from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
+from hasys.store import cluster_policy
 from hasys.store.cluster_and_node_object_updates import detection_time
 from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
@@ -145,6 +147,10 @@ class StatusBuilder:
         return replace(view, nodes=nodes)
 
     # ------------------------------------------------------------ cluster
+    @property
+    def _policy(self) -> PolicyRecord:
+        return cluster_policy.current_record(self._machine, self._config)
+
     def _cluster_status(self, status: EngineStatus, view: ClusterView | None) -> api.ClusterView:
         cluster = self._machine.cluster()
         result = api.ClusterView(
@@ -155,8 +161,8 @@ class StatusBuilder:
             voters=len(status.voters),
             profile=cluster.spec.profile if cluster else self._config.profile,
             time=protobuf_time_conversion.now(),
-            policy=self._config.policy,
-            arbiter=self._config.arbiter.kind if self._config.arbiter else "",
+            policy=self._policy.mode.policy,
+            arbiter=cluster_policy.arbiter_kind(self._policy.mode, self._config),
             commits=self.commits.view() if view is not None else None,
             silent=_rounded_duration(status.leaderless_seconds) if status.leaderless_seconds else None,
             home=self._machine.primary_site,
@@ -167,6 +173,8 @@ class StatusBuilder:
         if cluster is not None and cluster.spec.HasField("detection"):
             result.detection.CopyFrom(cluster.spec.detection)
         result.detection_time.CopyFrom(_rounded_duration(detection_time(self._config, self._machine)))
+        members = self._engine.members() or self._config.members
+        set_prose(result, policy_change=cluster_policy.describe_change(self._policy, members, status.voters))
         if view is not None and not view.uses_tokens:
             result.failover_bound.CopyFrom(_rounded_duration(view.timing.failover_bound))
         return result
@@ -341,7 +349,7 @@ class StatusBuilder:
     def _explain_no_quorum(self, status: pb.GroupStatus) -> str:
         """Return the reason that a group shows while this member has no quorum, with its last recorded state."""
         parts = [msg("group_status.no_quorum", "{node} cannot reach a majority", node=self._name)]
-        if self._config.policy:
+        if self._policy.mode.policy:
             parts.append(msg("group_status.nodes_keep_groups", "nodes keep the groups that they hold"))
         phase, node = status.phase, status.assignment.node
         if not phase:

@@ -21,7 +21,7 @@ from hasys.placement.decide import evaluate_placement_in_steps
 from hasys.placement.decision import Change, Decision, Event
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import explain_takeover_allowed
-from hasys.store import cluster_and_node_object_updates
+from hasys.store import cluster_and_node_object_updates, cluster_policy
 from hasys.store.interfaces import ConsensusEngine, LeadershipProof
 from hasys.store.leader.cluster_view import EMPTY_METRICS, LeaderTerm, MetricsSource, ViewBuilder
 from hasys.store.leader.decision_writer import build_command, build_events_command
@@ -176,12 +176,12 @@ class Controllers:
             return None
         timing, ttl_max = cluster_and_node_object_updates.current_timing(self._config, self._machine)
         view = self._view_builder.build(now, self._track_term(proof, now), timing.relaxed_for_max_ttl(ttl_max))
-        policy = self._config.policy
+        mode = cluster_policy.current_record(self._machine, self._config).mode
         supports_farms = self._machine.cluster_level >= cluster_level.FARMS
         return replace(
             view,
-            uses_tokens=bool(policy),
-            two_node_takeover=policy in TAKEOVER_POLICIES,
+            uses_tokens=mode.may_have_tokens,
+            two_node_takeover=mode.policy in TAKEOVER_POLICIES,
             farms=supports_farms,
             prepares_moves=self._machine.cluster_level >= cluster_level.DESTINATIONS,
             changing_instances=self._farms.restarting_instances,

@@ -274,12 +274,12 @@ class ReachabilityMonitor:
         probes: PathReportTracker,
         get_members: Callable[[], Iterable[Member]],
         *,
-        may_transfer: bool,
+        may_transfer: Callable[[], bool],
         prefer_nodes: bool = False,
         get_serving: Callable[[], Set[str]] = frozenset,
         get_primary_site: Callable[[], str] = str,
     ) -> None:
-        """Create the monitor. Without ``may_transfer``, it only reports faults.
+        """Create the monitor. While ``may_transfer`` returns False, it only reports faults.
 
         ``get_serving`` returns the nodes that hold a group, whose leases expire soon if they cannot reach this leader.
         With ``prefer_nodes``, this member leads only while no node is as well connected.
@@ -353,7 +353,7 @@ class ReachabilityMonitor:
             self._candidate, self._candidate_since = candidate, now
             return
         persisted = now - self._candidate_since >= FAULT_DELAY_SECONDS
-        if candidate and (urgent or persisted) and self._may_transfer and now >= self._next_transfer_at:
+        if candidate and (urgent or persisted) and self._may_transfer() and now >= self._next_transfer_at:
             was_stable = now - self._next_transfer_at > MAX_BACKOFF_SECONDS
             self._backoff = MIN_BACKOFF_SECONDS if was_stable else min(2 * self._backoff, MAX_BACKOFF_SECONDS)
             self._next_transfer_at = now + self._backoff

@@ -339,6 +339,7 @@ class RaftEngine:
         )
         core.get_report = lambda: pb.Sight(reached=transport.writable_peers(), told=self._callbacks.get_report())
         core.elections.is_low_priority = self._callbacks.is_low_priority
+        core.changer.may_promote = self._callbacks.may_promote
         core.competitors.has_successor = self._callbacks.has_successor
         self._core, self._transport, self._members, self._cached_proof = core, transport, None, ()
         self._update_transport_peers(core, transport)

@@ -40,6 +40,8 @@ class MembershipChanger:
     ) -> None:
         self._state, self._members, self._append = state, state.members, append
         self._followers, self._heartbeats = followers, heartbeats
+        self.may_promote: Callable[[], bool] = lambda: True
+        """Returns whether the applied state allows another voter."""
 
     def is_latest_change_committed(self) -> bool:
         """Return whether the latest membership change is committed.
@@ -172,6 +174,7 @@ class MembershipChanger:
             not self._members.current.learners
             or not self.is_latest_change_committed()
             or self._heartbeats.leadership_proof() is None
+            or not self.may_promote()
         ):
             return
         live = self._heartbeats.live_voters()

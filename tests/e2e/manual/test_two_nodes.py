@@ -35,7 +35,6 @@ def start_web(servers: Servers) -> None:
     "Create the cluster",
     "Check the result",
     "Fail over manually",
-    "Add a witness, replace a node or change the policy",
 )
 def test_safe_policy(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2")
@@ -51,13 +50,6 @@ def test_safe_policy(servers: Servers, page: Reader) -> None:
     servers["n1"].power_on()
     servers.wait_success("n1", "hasys status | grep -E '^web +Running +n2 +n1'")
     assert servers.get(WEB) == "Hello from n2"
-
-    servers.boot("w")
-    page.run_through("n1# hasys uninstall", answers="y")
-    page.run_through("n2# hasys uninstall", answers="y")
-    page.run_rest()
-    assert servers.wait_redundant("web")["active"] == "n1"
-    assert servers.get(WEB) == "Hello from n1"
 
 
 @pytest.mark.page("guides/arbiter.md", "Use a shared disk")

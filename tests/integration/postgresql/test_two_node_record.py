@@ -236,3 +236,12 @@ async def test_standalone_flag_stays_until_every_replicated_resource_is_in_sync(
     assert calls == [True]
     await flag.set("server", "db", False)
     assert calls == [True, False]
+
+
+async def test_record_that_the_leader_took_from_the_primary_is_not_overwritten(agents: tuple[Agent, Agent]) -> None:
+    """With a third voter, the store may have dropped the standby since the primary's copy was last synchronized."""
+    primary, _ = agents
+    stored = primary.store.group.status.copies["server"]
+    stored.owner, stored.partner, stored.generation = "", "", stored.generation + 2
+    await primary.keeper.synchronize()
+    assert (primary.store.record.partner, primary.keeper.record.partner) == ("", "")

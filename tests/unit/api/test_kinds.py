@@ -69,7 +69,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "node/doctor/", "api/server/major_version_updates.py",
         "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
         "store/leader/cluster_status_builder.py", "workflows/node_preparation.py",
-        "store/backup_restore.py", "workflows/replica_rebuild.py",
+        "store/backup_restore.py", "workflows/replica_rebuild.py", "store/cluster_policy.py",
         "store/leader/placement_input_conversion.py",
         "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
         "workflows/module_rollback.py", "workflows/module_upgrade.py",

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from types import SimpleNamespace
 from typing import cast
 
 import pytest
 
-from hasys.api.server.call_context import CallContext
 from hasys.api.server.maintenance_service import MAX_MEMBERS, MAX_VOTERS, MaintenanceService
-from hasys.config import Member, NodeConfig
+from hasys.config import Member
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.model.errors import Refused
 from hasys.store.member_list_resolution import MemberRegistry
@@ -91,17 +89,3 @@ def test_refusal_to_remove_node_says_how_group_still_uses_it(name: str, message:
     with pytest.raises(Refused, match=message):
         maintenance._check_node_not_used_by_groups(name)
     maintenance._check_node_not_used_by_groups("n5")
-
-
-@pytest.mark.anyio
-async def test_membership_is_fixed_under_two_node_policy() -> None:
-    """A change would require querying every guard for the ownership tokens that it holds."""
-    maintenance = MaintenanceService.__new__(MaintenanceService)
-    maintenance._directory = cast(MemberRegistry, FakeMemberDirectory((member(1, "Voter"), member(2, "Voter"))))
-    maintenance._config = cast(NodeConfig, SimpleNamespace(policy="safe"))
-    call = cast(CallContext, SimpleNamespace(caller=SimpleNamespace(require_admin=lambda action: None)))
-    witness = member(3, "Witness")
-    with pytest.raises(Refused, match=pattern("api.two_node_membership_fixed", policy="safe")):
-        await maintenance.add_member(api_pb2.AddMemberRequest(name="m3", spec=member_to_node_spec(witness)), call)
-    with pytest.raises(Refused, match=pattern("api.two_node_membership_fixed", policy="safe")):
-        await maintenance.remove_member(api_pb2.RemoveMemberRequest(name="m2"), call)

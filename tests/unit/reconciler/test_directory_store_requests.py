@@ -3,6 +3,7 @@
 While the store has no leader, the node that wrote last decides alone. It hands the set back afterwards.
 """
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import anyio
@@ -135,3 +136,26 @@ async def test_rebooted_replica_waits_briefly_for_leader_to_choose_one(tmp_path,
         while not (await harness.handler.handle(begin, None, 4)).refused:
             pass
     assert (anyio.current_time() - started_at >= PEER_REPORT_SECONDS) == waits
+
+
+async def test_primary_from_before_the_policy_drops_alone_only_after_it_has_adopted_the_set(tmp_path):
+    harness = HandlerHarness(tmp_path)
+    harness.has_leader, harness.record = False, replace(DELEGATED_SET, kept=False)
+    state, drop = State(Role.WRITING, "a", copies=harness.record), control_protocol.StoreRequest(1, Drop(("n2",)), 9)
+    assert await harness.handler.handle(drop, state, 4) == control_protocol.StoreReply(1)
+    harness.record = replace(DELEGATED_SET, generation=10)
+    assert await harness.handler.handle(drop, state, 4) == control_protocol.StoreReply(1, harness.record)
+    state = State(Role.WRITING, "a", copies=harness.record)
+    assert (await harness.handler.handle(replace(drop, generation=10), state, 4)).alone
+
+
+async def test_drop_without_the_store_is_unknown_to_it_even_before_the_worker_shows_the_result(tmp_path):
+    harness, state = HandlerHarness(tmp_path), State(Role.WRITING, "a", copies=DELEGATED_SET)
+    assert harness.handler.is_known_to_store(state)
+    harness.has_leader = False
+    assert (await harness.handler.handle(control_protocol.StoreRequest(1, Drop(("n2",)), 9), state, 4)).alone
+    assert not harness.handler.is_known_to_store(state)
+    dropped = replace(DELEGATED_SET, members={"n1": "a"}, generation=73)
+    assert not harness.handler.is_known_to_store(replace(state, copies=dropped))
+    harness.record = dropped
+    assert harness.handler.is_known_to_store(replace(state, copies=dropped))

@@ -196,7 +196,7 @@ async def test_leader_transfers_once_and_immediately_only_if_a_lease_is_at_risk(
         cast(ReconfigurableEngine, engine),
         PathReportTracker(),
         MEMBERS.values,
-        may_transfer=True,
+        may_transfer=lambda: True,
         get_serving=lambda: serving,
     )
     transfer_times: list[float] = []
@@ -215,7 +215,7 @@ async def test_leader_transfers_once_and_immediately_only_if_a_lease_is_at_risk(
 async def test_removed_member_does_not_transfer_leadership() -> None:
     engine = FakeEngine({})
     monitor = ReachabilityMonitor(
-        "gone", cast(ReconfigurableEngine, engine), PathReportTracker(), MEMBERS.values, may_transfer=True
+        "gone", cast(ReconfigurableEngine, engine), PathReportTracker(), MEMBERS.values, may_transfer=lambda: True
     )
     await monitor._check(1.0)
     assert engine.transfers == []

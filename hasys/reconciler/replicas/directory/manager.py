@@ -78,13 +78,22 @@ class DirectoryReplicaManager:
 
         This is always true for a group without replicated directories.
         """
-        resources = self._context.cache.resources(group).values()
-        if not any(
+        return not self._has_directories(group) or (group in self._workers and self._workers[group].is_in_sync)
+
+    def on_policy_change(self) -> None:
+        for worker in self._workers.values():
+            worker.on_policy_change()
+
+    def is_known_to_store(self, group: str) -> bool:
+        """Return whether the store has every change that this node has made to the group's in-sync set."""
+        worker = self._workers.get(group)
+        return not self._has_directories(group) or (worker is not None and worker.is_known_to_store)
+
+    def _has_directories(self, group: str) -> bool:
+        return any(
             isinstance(resource, pb.ReplicatedDirectory) and not resource.metadata.HasField("deleting")
-            for resource in resources
-        ):
-            return True
-        return group in self._workers and self._workers[group].is_in_sync
+            for resource in self._context.cache.resources(group).values()
+        )
 
     def get_replica_status(self, group: str, name: str) -> ReplicaStatus | None:
         """Return the status of a directory's replica for monitors, or None if this node has no such replica."""

@@ -65,8 +65,8 @@ class LocalNode:
     addresses: tuple[str, ...]
     port: int
     loss_timeout: float
-    policy: str = ""
-    """The policy of a two-node cluster without a witness, or "" in any other cluster."""
+    get_policy: Callable[[], str] = str
+    """Returns the present policy of a two-node cluster without a witness, or "" in any other cluster."""
 
     @property
     def is_two_node(self) -> bool:
@@ -74,12 +74,12 @@ class LocalNode:
 
         See :attr:`hasys.model.in_sync_set.CopySet.kept`.
         """
-        return bool(self.policy)
+        return bool(self.get_policy())
 
     @property
     def can_take_over(self) -> bool:
         """Whether each of the two nodes may continue without the other."""
-        return self.policy in TAKEOVER_POLICIES
+        return self.get_policy() in TAKEOVER_POLICIES
 
 
 @dataclass(frozen=True, slots=True)

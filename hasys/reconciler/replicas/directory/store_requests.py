@@ -21,6 +21,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.in_sync_set import (
     SUPERSEDE_GENERATION_STEP,
+    Add,
     Begin,
     Change,
     CopySet,
@@ -75,6 +76,9 @@ class StoreRequestHandler:
         """The epoch, and the time at which the store first refused this node's rebooted replica in it."""
         self._may_be_standalone = context.local.can_take_over
         """Whether the arbiter disk may still record that this node continues without the other replica."""
+        self._open_requests = 0
+        self._decided_alone_from = -1
+        """The generation of the set that the worker was last told to change alone, until it shows the result."""
 
     @property
     def _give_back_marker(self) -> Path:
@@ -91,6 +95,15 @@ class StoreRequestHandler:
 
         If neither is possible, the answer is empty and the worker repeats the request.
         """
+        self._open_requests += 1
+        try:
+            return await self._answer(query, state, epoch)
+        finally:
+            self._open_requests -= 1
+
+    async def _answer(
+        self, query: control_protocol.StoreRequest, state: State | None, epoch: int
+    ) -> control_protocol.StoreReply:
         context, change = self._context, query.change
         previous = state.copies if state is not None else None
         if not await self._set_standalone_if_needed(change, previous) or (
@@ -105,7 +118,15 @@ class StoreRequestHandler:
                     "the group was moving to the other node; it starts when the nodes can reach each other",
                 )
                 return control_protocol.StoreReply(query.number, refused=reason)
+            if (
+                not isinstance(change, Begin)
+                and not is_overridden
+                and (reply := self._check_ownership(query, previous))
+            ):
+                return reply
             self._may_have_local_changes = True
+            if not isinstance(change, Add | Report):
+                self._decided_alone_from = query.generation
             return control_protocol.StoreReply(query.number, alone=True)
         primary_epoch = previous.epoch if previous is not None and previous.writer == context.local.node else 0
         epoch = (
@@ -129,6 +150,39 @@ class StoreRequestHandler:
             await to_thread.run_sync(self._remove_give_back_marker)
         self._record_membership_events(previous, answer, state)
         return answer
+
+    # ------------------------------------------------------------ changes of the policy
+    def _cached_record(self) -> CopySet:
+        group = self._context.cache.groups.get(self._group)
+        return in_sync_set_of(group.status.directories) if group is not None else CopySet()
+
+    def _check_ownership(
+        self, query: control_protocol.StoreRequest, current: CopySet | None
+    ) -> control_protocol.StoreReply | None:
+        """Return the reply for a primary that must not change the set alone yet, or None if it owns the set.
+
+        A policy change passes the ownership without a request of the worker, which therefore learns of it here.
+        """
+        if current is None:
+            return None
+        stored = self._cached_record()
+        # A drop that only the cache shows must not be adopted, because the other node may not know of it.
+        if (stored.begun, stored.members) == (current.begun, current.members) and stored.generation > query.generation:
+            return control_protocol.StoreReply(query.number, stored)
+        return None if current.kept else control_protocol.StoreReply(query.number)
+
+    def on_policy_change(self) -> None:
+        """Record that the new policy's arbiter does not know yet whether the other replica is in sync."""
+        self._may_be_standalone = self._context.local.can_take_over
+
+    def is_known_to_store(self, state: State | None) -> bool:
+        """Return whether the store has every change that this node has made to the in-sync set, or is making."""
+        if state is None or self._open_requests:
+            return False
+        record, current = self._cached_record(), state.copies
+        if current is not None and not self._decided_alone_from < current.generation <= record.generation:
+            return False
+        return state.notes is None or state.notes.newest_in_sync_set(record) is record
 
     # ------------------------------------------------------------ two nodes that may each continue without the other
     async def _set_standalone_if_needed(self, change: Change, previous: CopySet | None) -> bool:
@@ -256,6 +310,8 @@ class StoreRequestHandler:
 
         If the other replica is in sync again, record that it may take over.
         """
+        if state is None:  # The next state includes the effect of every reply that the worker has received.
+            self._decided_alone_from = -1
         if self._may_be_standalone and state is not None and state.copies is not None and len(state.copies.members) > 1:
             self._may_be_standalone = False
             self._context.tasks.start_soon(self._record_peer_in_sync)
@@ -266,8 +322,7 @@ class StoreRequestHandler:
             self._context.tasks.start_soon(self._give_back_in_sync_set, state)
 
     def _update_local_in_sync_flag(self, state: State) -> None:
-        group, node = self._context.cache.groups.get(self._group), self._context.local.node
-        record = in_sync_set_of(group.status.directories) if group is not None else CopySet()
+        record, node = self._cached_record(), self._context.local.node
         is_in_sync = state.notes is not None and state.notes.is_in_sync(node, state.life, record)
         if is_in_sync != self.is_in_sync:
             self.is_in_sync = is_in_sync
@@ -279,7 +334,7 @@ class StoreRequestHandler:
         In a two-node cluster, the last primary owns the set until the group moves to the other node.
         """
         local, group = self._context.local, self._context.cache.groups.get(self._group)
-        if not local.is_two_node or group is None or group.status.assignment.node in ("", local.node):
+        if group is None or group.status.assignment.node in ("", local.node):
             return None
         record = in_sync_set_of(group.status.directories)
         if not record.kept or record.writer != local.node or not self._is_idle(state):

@@ -255,6 +255,14 @@ class WorkerSupervisor:
         return self._requests.is_in_sync
 
     @property
+    def is_known_to_store(self) -> bool:
+        """Whether the store has every change that this node has made to the in-sync set."""
+        return self._requests.is_known_to_store(self.state)
+
+    def on_policy_change(self) -> None:
+        self._requests.on_policy_change()
+
+    @property
     def cgroup(self) -> Path:
         return self._context.base_cgroup.path / REPLICAS_DIR / self.group / WORKER_NAME
 

@@ -1,0 +1,151 @@
+"""Validate the requests that begin, redirect or undo a change of the policy or of the third voter.
+
+Each function returns the record to store, or raises ``Refused`` or ``Invalid``. The leader then carries the change out
+(:mod:`hasys.store.leader.policy_change_controller`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import RESOURCES
+from hasys.api.schema.quorum_mode_restrictions import check_two_node_replication
+from hasys.config import SAFE, Member, NodeConfig
+from hasys.config.node_yaml_parser import check_mode
+from hasys.config.policy_mode import Mode
+from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
+from hasys.model import cluster_level
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import ConfigRefused, Refused
+from hasys.store import cluster_policy
+from hasys.store.state_machine import ClusterStateMachine
+
+
+class PolicyChangePlanner:
+    """Plans one request against the leader's present state. ``learners`` names the members that do not vote yet."""
+
+    def __init__(
+        self, config: NodeConfig, machine: ClusterStateMachine, members: Sequence[Member], learners: Collection[str]
+    ) -> None:
+        self._config, self._machine, self._members, self._learners = config, machine, members, learners
+        self.record = cluster_policy.current_record(machine, config)
+
+    def add(self, member: Member) -> PolicyRecord:
+        """Plan for a new member. The record is unchanged unless the cluster has a two-node policy."""
+        record = self.record
+        if record.target == MAJORITY_MODE and record.member == member.name:
+            return record
+        self._check_no_change_in_progress()
+        if not record.mode.policy:
+            return record
+        if not member.is_voter or member.site != self._config.me.site:
+            raise Refused(
+                msg(
+                    "api.two_nodes_need_third_voter",
+                    "a two-node cluster accepts only a witness or a third voter at its site; add one of these first",
+                )
+            )
+        self._check_level()
+        return record.aim_at(MAJORITY_MODE, member.name)
+
+    def remove(self, name: str, requested: Mode | None) -> PolicyRecord | None:
+        """Plan the removal of a member. Return None if the cluster has no two-node policy before or after it."""
+        record = self.record
+        if record.target is not None and record.member == name:
+            unfinished = (mode for mode in (record.target, record.origin) if mode is not None and mode.policy)
+            return record.aim_at(self._validated(requested or next(unfinished, Mode(SAFE)), name))
+        self._check_no_change_in_progress()
+        if record.mode.policy:
+            raise Refused(
+                msg(
+                    "member_workflow.two_node_policy",
+                    "a two-node cluster with policy {policy} needs both nodes; to remove the cluster, run 'hasys "
+                    "uninstall' on each",
+                    policy=record.mode.policy,
+                )
+            )
+        is_voter = any(member.name == name and member.is_voter for member in self._members)
+        is_supported = self._machine.cluster_level >= cluster_level.POLICY_CHANGES
+        if requested is None and not (is_voter and is_supported and self._is_pair_without(name)):
+            return None
+        self._check_is_pair_without(name if is_voter else "")
+        return record.aim_at(self._validated(requested or Mode(SAFE), name), name)
+
+    def set_policy(self, requested: Mode) -> PolicyRecord:
+        """Plan another policy. A request without settings keeps those of the present policy if it names that one."""
+        record = self.record
+        if record.target == MAJORITY_MODE and record.member:
+            self._check_no_change_in_progress()
+        self._check_is_pair_without(record.member)
+        if not requested.settings and requested.policy and requested.policy == record.mode.policy:
+            target = replace(record.mode, stage="")
+            self._check_objects(target.policy)
+        else:
+            target = self._validated(requested, record.member)
+        return record if record.target is None and target == record.mode else record.aim_at(target)
+
+    def undo(self) -> PolicyRecord:
+        """Plan the return to the policy and the members from before the change in progress."""
+        record = self.record
+        if record.origin is None:
+            raise Refused(msg("api.no_policy_change", "no change of the policy or of the third voter is in progress"))
+        if record.target == record.origin:
+            return record
+        if not cluster_policy.can_undo(record, self._members):
+            raise Refused(
+                msg(
+                    "api.third_voter_has_left",
+                    "{node} is no longer a member; wait until the change is complete, and add {node} again",
+                    node=record.member,
+                )
+            )
+        if record.origin.policy:
+            self._check_objects(record.origin.policy)
+        return record.aim_at(record.origin)
+
+    def _validated(self, mode: Mode, third: str) -> Mode:
+        self._check_level()
+        if mode in (self.record.origin, self.record.target) and mode.policy:
+            self._check_objects(mode.policy)  # Its settings may be those of each node's node.yaml.
+            return mode
+        try:
+            check_mode(mode, tuple(member for member in self._members if member.name != third))
+        except ConfigRefused as e:
+            raise Invalid((), str(e)) from None
+        self._check_objects(mode.policy)
+        return mode
+
+    def _check_objects(self, policy: str) -> None:
+        objects = [obj for kind in ("Group", *RESOURCES) for obj in self._machine.list(kind)]
+        for fault in check_two_node_replication(objects, self._machine, policy, self._machine.cluster_level):
+            raise Refused(concat(str(fault.ref), ": ", fault.message))
+
+    def _check_level(self) -> None:
+        if self._machine.cluster_level < cluster_level.POLICY_CHANGES:
+            feature = msg("feature.policy_change", "changing the members or the policy of a two-node cluster")
+            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.POLICY_CHANGES))
+
+    def _check_no_change_in_progress(self) -> None:
+        voters = [member.name for member in self._members if member.name not in self._learners]
+        if change := cluster_policy.describe_change(self.record, self._members, voters):
+            raise Refused(
+                msg("api.policy_change_in_progress", "another change is in progress: {change}", change=change)
+            )
+
+    def _is_pair_without(self, name: str) -> bool:
+        others = [member for member in self._members if member.name != name]
+        are_voters = all(m.role == "Voter" and m.is_voter and m.name not in self._learners for m in others)
+        return len(others) == 2 and are_voters and self._config.etcd is None
+
+    def _check_is_pair_without(self, name: str) -> None:
+        if not self._is_pair_without(name):
+            raise Refused(
+                msg(
+                    "api.policy_needs_two_nodes",
+                    "a policy applies only to a cluster of exactly two voting servers without etcd, and this one "
+                    "would consist of {names}",
+                    names=", ".join(sorted(member.name for member in self._members if member.name != name)),
+                )
+            )

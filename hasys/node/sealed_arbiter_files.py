@@ -1,0 +1,55 @@
+"""Pass the credentials of a new arbiter to both nodes through the replicated state.
+
+Any user with a role may read the Cluster object, so the files are encrypted with a key that only voters can derive.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import json
+import os
+from collections.abc import Mapping
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from hasys.config import NodeConfig
+from hasys.config.arbiter import CA_FILE, CREDENTIALS_FILE
+from hasys.lease.wire import parse_secret
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.util.files import PUBLIC_MODE, replace_files
+
+_NONCE_BYTES = 12
+_FILE_MODES = {CREDENTIALS_FILE: 0o600, CA_FILE: PUBLIC_MODE}
+
+
+def _cipher(config: NodeConfig) -> AESGCM:
+    return AESGCM(hmac.digest(parse_secret(config.lease_secret.read_bytes()), b"hasys arbiter files 1", "sha256"))
+
+
+def seal(config: NodeConfig, files: Mapping[str, str]) -> str:
+    """Return the files, given by name, as encrypted text. Raise ``OSError`` if the lease secret is unreadable."""
+    nonce = os.urandom(_NONCE_BYTES)
+    return base64.b64encode(nonce + _cipher(config).encrypt(nonce, json.dumps(dict(files)).encode(), None)).decode()
+
+
+def install(config: NodeConfig, sealed: str) -> None:
+    """Replace the arbiter's files next to node.yaml with those in ``sealed``. Raise ``Refused`` or ``OSError``."""
+    try:
+        data = base64.b64decode(sealed)
+        files = json.loads(_cipher(config).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], None))
+    except (InvalidTag, ValueError):
+        raise Refused(
+            msg(
+                "arbiter_setting.cannot_unseal",
+                "cannot decrypt the arbiter's credentials with this node's lease secret",
+            )
+        ) from None
+    directory = config.path.parent
+    replace_files(
+        {directory / name: (files[name].encode(), mode) for name, mode in _FILE_MODES.items() if name in files}
+    )
+    for name in _FILE_MODES.keys() - files.keys():
+        (directory / name).unlink(missing_ok=True)

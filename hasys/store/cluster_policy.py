@@ -1,0 +1,135 @@
+"""Read and write the record of the cluster's policy in the replicated state (:mod:`hasys.lease.policy_change`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from hasys.api.schema.kinds import copy_object, wrap
+from hasys.api.schema.policy_record_conversion import policy_record_message, policy_record_of
+from hasys.config import ARBITER, Member, NodeConfig
+from hasys.config.arbiter import parse_location
+from hasys.config.policy_mode import Mode, StepNumber
+from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, PolicyRecord
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
+
+
+def current_record(machine: ClusterStateMachine, config: NodeConfig) -> PolicyRecord:
+    """Return the stored record, or one with the policy of node.yaml if the policy has never been changed.
+
+    A store that has had no leader since it started may lack a step that its node has already saved.
+    """
+    cluster = machine.cluster()
+    record = policy_record_of(cluster) or PolicyRecord(Mode(config.initial_policy))
+    is_behind = StepNumber(cluster.status.history if cluster is not None else 0, record.step) < config.policy_step
+    return PolicyRecord(config.mode, config.policy_step.step) if is_behind else record
+
+
+def arbiter_kind(mode: Mode, config: NodeConfig) -> str:
+    """Return the kind of storage that the mode uses as its arbiter, or ""."""
+    location = parse_location(mode.settings["arbiter"]) if "arbiter" in mode.settings else config.arbiter
+    return location.kind if location and mode.policy == ARBITER else ""
+
+
+def pair_of(record: PolicyRecord, members: Iterable[Member]) -> frozenset[str]:
+    """Return the two nodes of a cluster that has a two-node policy or is changing to or from one."""
+    return frozenset(member.name for member in members if member.runs_groups and member.name != record.member)
+
+
+def write_record(machine: ClusterStateMachine, record: PolicyRecord) -> store_pb2.Mutation:
+    """Return the mutation that stores the record, provided that the Cluster object has not changed."""
+    cluster = machine.cluster()
+    assert cluster is not None
+    desired = wrap(cluster)
+    desired.cluster.status.policy.CopyFrom(policy_record_message(record))
+    return store_pb2.Mutation(put_status=desired, expect_version=cluster.metadata.resource_version)
+
+
+def may_transfer_replica_records(record: PolicyRecord) -> bool:
+    """Return whether no node changes a replica record without the store, and none has an unreported change."""
+    return all(mode in (LEASES_MODE, MAJORITY_MODE) for mode in record.modes)
+
+
+def transfer_replica_records(machine: ClusterStateMachine, record: PolicyRecord) -> list[store_pb2.Mutation]:
+    """Return the mutations that move the ownership of the replica records between the store and the primaries."""
+    if not may_transfer_replica_records(record):
+        return []
+    mutations = []
+    for stored in machine.list("Group"):
+        desired = copy_object(stored)
+        if record.mode == MAJORITY_MODE:
+            _take_from_primary(desired.group.status)
+        else:
+            databases = {obj.postgresql.metadata.name for obj in machine.list("PostgreSQL", stored.group.metadata.name)}
+            _give_to_primary(desired.group.status, databases)
+        if desired != stored:
+            mutations.append(
+                store_pb2.Mutation(put_status=desired, expect_version=stored.group.metadata.resource_version)
+            )
+    return mutations
+
+
+def _take_from_primary(status: pb.GroupStatus) -> None:
+    if status.directories.kept:
+        status.directories.kept = False
+        status.directories.generation += 1
+    for replicas in status.copies.values():
+        if replicas.owner or replicas.requester:
+            replicas.owner = replicas.requester = ""
+            replicas.generation += 1
+
+
+def _give_to_primary(status: pb.GroupStatus, databases: Iterable[str]) -> None:
+    """Make the assigned node the owner of each record that names it as the primary. Any other acquires it later."""
+    node, directories = status.assignment.node, status.directories
+    if node and directories.writer == node and not directories.kept and not directories.permitted:
+        directories.kept = True
+        directories.generation += 1
+    for name in status.copies.keys() & databases:
+        replicas = status.copies[name]
+        if node and replicas.primary == node != replicas.owner:
+            replicas.owner = node
+            replicas.generation += 1
+
+
+def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Iterable[str]) -> str:
+    """Return what the change in progress does, what it waits for and how to undo it, or "" if there is none."""
+    target, third, members = record.target, record.member, tuple(members)
+    if target is None:
+        return ""
+    is_member, is_growing = any(member.name == third for member in members), target == MAJORITY_MODE
+    if is_growing and third:
+        goal = msg("policy_change.adding", "adding {node} as the third voter", node=third)
+    elif is_member:
+        goal = msg("policy_change.removing", "removing {node}, then policy {policy}", node=third, policy=str(target))
+    else:
+        goal = msg("policy_change.changing", "changing to policy {policy}", policy=str(target))
+    waits = [
+        msg("policy_change.waiting_for_node_because", "waiting for {node} ({reason})", node=node, reason=reason)
+        if (reason := record.obstacles.get(node))
+        else msg("policy_change.waiting_for_node", "waiting for hasys on {node}", node=node)
+        for node in sorted(pair_of(record, members) - record.confirmed if record.previous else ())
+    ]
+    if not waits and is_growing and third and third not in voters:
+        waits.append(
+            msg("policy_change.waiting_for_join", "waiting for 'hasys join' on {node}", node=third)
+            if is_member
+            else msg("policy_change.add_again", "run 'hasys member add {node}' again", node=third)
+        )
+    if can_undo(record, members):
+        waits.append(msg("policy_change.undo_advice", "to undo, run 'hasys policy undo'"))
+    return concat(goal, ": ", join_texts("; ", waits)) if waits else goal
+
+
+def can_undo(record: PolicyRecord, members: Iterable[Member]) -> bool:
+    """Return whether a change is in progress, is not being undone already, and has not removed its member yet."""
+    has_left = bool(record.member) and all(member.name != record.member for member in members)
+    return record.target not in (None, record.origin) and not (record.origin == MAJORITY_MODE and has_left)
+
+
+def applicable_policies(record: PolicyRecord) -> tuple[str, ...]:
+    """Return the two-node policies that the objects must suit: the present one, and the target of a change."""
+    modes = (record.mode, record.target or record.mode)
+    return tuple(dict.fromkeys(mode.policy for mode in modes if mode.policy)) or ("",)

@@ -1,0 +1,131 @@
+"""Test which requests begin, redirect or undo a policy change, and what the leader writes and reports meanwhile."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import cast
+
+import pytest
+
+from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import Ref, copy_object
+from hasys.api.server.policy_change_requests import PolicyChangePlanner
+from hasys.config import Member, NodeConfig
+from hasys.config.policy_mode import Mode
+from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, SAFE_MODE, TOKENS_MODE, PolicyRecord
+from hasys.model.cluster_level import POLICY_CHANGES
+from hasys.model.errors import Refused
+from hasys.store import cluster_policy
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1.store_pb2 import Mutation
+from tests.support.messages import has_message, pattern
+from tests.support.store.builders import CommandLog, group
+
+N1, N2, N3 = (Member(f"n{i}", "Voter", (f"10.0.0.{i}",)) for i in (1, 2, 3))
+WITNESS, OBSERVER = Member("w", "Witness", ("10.0.0.8",)), Member("o", "Observer", ("10.0.0.9",))
+ARBITER = Mode("arbiter", settings={"arbiter": "/dev/a"})
+
+
+def log_with(record: PolicyRecord, level: int = POLICY_CHANGES) -> CommandLog:
+    log = CommandLog()
+    log.must_put(pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="c"), status=pb.ClusterStatus(level=level))))
+    assert log.apply(cluster_policy.write_record(log.machine, record)).done
+    return log
+
+
+def planner(state: PolicyRecord | CommandLog, *members: Member) -> PolicyChangePlanner:
+    config = cast(NodeConfig, SimpleNamespace(initial_policy="", policy_step=(0, 0), etcd=None, me=N1))
+    return PolicyChangePlanner(
+        config, (log_with(state) if isinstance(state, PolicyRecord) else state).machine, members, ()
+    )
+
+
+def test_two_nodes_accept_one_voter_at_a_time_and_nothing_else() -> None:
+    pair = planner(PolicyRecord(ARBITER), N1, N2)
+    for member in (OBSERVER, replace(N3, site="busan")):
+        with pytest.raises(Refused, match=pattern("api.two_nodes_need_third_voter")):
+            pair.add(member)
+    with pytest.raises(Refused, match=pattern("member_workflow.two_node_policy")):
+        pair.remove("n2", None)
+    record = pair.add(WITNESS)
+    assert planner(record, N1, N2).add(WITNESS) == record
+    joining = planner(record, N1, N2, WITNESS)
+    for request in (lambda: joining.add(N3), lambda: joining.remove("n2", None), lambda: joining.set_policy(SAFE_MODE)):
+        with pytest.raises(Refused, match=pattern("api.policy_change_in_progress")):
+            request()
+    assert joining.remove("w", None) == joining.undo() == replace(record, target=ARBITER)
+
+
+def test_change_needs_the_cluster_level() -> None:
+    old = log_with(PolicyRecord(SAFE_MODE), POLICY_CHANGES - 1)
+    with pytest.raises(Refused, match=pattern("cluster_level.unsupported")):
+        planner(old, N1, N2).add(WITNESS)
+    assert planner(log_with(PolicyRecord(MAJORITY_MODE), POLICY_CHANGES - 1), N1, N2, WITNESS).remove("w", None) is None
+
+
+@pytest.mark.parametrize(
+    ("members", "name", "gets_policy"),
+    [
+        ((N1, N2, WITNESS), "w", True),
+        ((N1, N2, N3), "n1", True),
+        ((N1, N2, WITNESS), "n2", False),
+        ((N1, N2, N3, WITNESS), "w", False),
+        ((N1, N2, WITNESS, OBSERVER), "w", False),
+    ],
+)
+def test_removal_gives_a_policy_only_to_two_servers(members: tuple[Member, ...], name: str, gets_policy: bool) -> None:
+    record = planner(PolicyRecord(MAJORITY_MODE), *members).remove(name, None)
+    assert (record is not None and record.target == SAFE_MODE) == gets_policy
+
+
+def test_removal_cannot_be_undone_once_the_member_has_left() -> None:
+    record = PolicyRecord(TOKENS_MODE, 2, LEASES_MODE, SAFE_MODE, MAJORITY_MODE, "w")
+    assert planner(record, N1, N2, WITNESS).undo().target == MAJORITY_MODE
+    with pytest.raises(Refused, match=pattern("api.third_voter_has_left")):
+        planner(record, N1, N2).undo()
+    assert not has_message(cluster_policy.describe_change(record, (N1, N2), ()), "policy_change.undo_advice")
+
+
+@pytest.mark.parametrize(
+    "mode",
+    [
+        Mode(),
+        Mode("other"),
+        Mode("safe", "tokens"),
+        Mode("arbiter"),
+        Mode("arbiter", settings={"arbiter": "relative"}),
+        Mode("safe", settings={"dataDir": "/tmp"}),
+        Mode("gateway", settings={"router": "10.0.0.2"}),
+    ],
+    ids=repr,
+)
+def test_invalid_policy_is_refused(mode: Mode) -> None:
+    with pytest.raises(Invalid):
+        planner(PolicyRecord(Mode("alone-allowed")), N1, N2).set_policy(mode)
+
+
+def test_present_policy_changes_nothing_and_three_members_have_none() -> None:
+    record = PolicyRecord(ARBITER, 4)
+    assert planner(record, N1, N2).set_policy(Mode("arbiter")) == planner(record, N1, N2).set_policy(ARBITER) == record
+    with pytest.raises(Refused, match=pattern("api.policy_needs_two_nodes")):
+        planner(PolicyRecord(MAJORITY_MODE), N1, N2, WITNESS).set_policy(SAFE_MODE)
+
+
+def test_leader_transfers_the_in_sync_set_only_between_the_modes_without_a_policy() -> None:
+    log = log_with(PolicyRecord(MAJORITY_MODE))
+    log.must_put(group("web", "n1", "n2"))
+    log.assign(node="n1", epoch=1)
+    stored = copy_object(log.stored(Ref("Group", "", "web")))
+    stored.group.status.directories.MergeFrom(pb.CopySet(writer="n1", generation=5, kept=True))
+    assert log.apply(Mutation(put_status=stored)).done
+
+    def transfer(mode: Mode, previous: Mode) -> tuple[bool, int]:
+        log.apply(*cluster_policy.transfer_replica_records(log.machine, PolicyRecord(mode, 1, previous)))
+        directories = log.stored(Ref("Group", "", "web")).group.status.directories
+        return directories.kept, directories.generation
+
+    assert transfer(LEASES_MODE, TOKENS_MODE) == (True, 5)
+    assert transfer(MAJORITY_MODE, LEASES_MODE) == (False, 6)
+    assert transfer(TOKENS_MODE, LEASES_MODE) == (False, 6)
+    assert transfer(LEASES_MODE, MAJORITY_MODE) == (True, 7)
