@@ -108,6 +108,7 @@ nav:
           - guides/netbios-names.md
       - Operate a cluster:
           - guides/daily-operation.md
+          - guides/console-menu.md
           - guides/maintenance.md
           - guides/upgrade.md
           - guides/backup.md

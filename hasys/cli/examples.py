@@ -52,6 +52,7 @@ EXAMPLES: dict[str, list[str]] = {
     ],
     "try": ["hasys try page", "hasys try -f page.yaml --node n2"],
     "top": ["hasys top"],
+    "menu": ["hasys menu"],
     "get": ["hasys get groups", "hasys get resources -g web", "hasys get app/web-app -o yaml"],
     "describe": ["hasys describe group web", "hasys describe app/web-app"],
     "events": ["hasys events web", "hasys events --since 2h --type Warning"],

@@ -164,6 +164,12 @@ COMMANDS = {
         msg("help_summary.manager", "Run the web manager and enroll it in clusters."),
         _INSPECT,
     ),
+    "menu": LazyCommand(
+        "hasys.cli.menu.command",
+        "menu",
+        msg("help_summary.menu", "Start, stop and repair from a numbered console menu."),
+        _OPERATE,
+    ),
     "stop": LazyCommand(
         "hasys.cli.commands.operations",
         "stop",

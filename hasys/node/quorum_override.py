@@ -86,6 +86,15 @@ async def load_guard_config(socket_path: Path) -> NodeConfig | None:
         return None
 
 
+async def fetch_overridden_groups(socket_path: Path) -> set[str]:
+    """Return the groups and farms for which the guard has a quorum override, or none if it does not answer."""
+    try:
+        async with connect(socket_path, timeout=1.0) as guard:
+            return {farm_of(group) for group in _overridden_groups(await guard.status())}
+    except HasysError:
+        return set()
+
+
 async def merge_local_guard_status(status: api.StatusResponse, only: str = "") -> None:
     """Add the groups that guards on this machine run without a majority to ``status``.
 

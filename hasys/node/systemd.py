@@ -38,6 +38,11 @@ def enable_and_start(unit: str) -> None:
     _systemctl("is-active", "--quiet", unit)
 
 
+def start(unit: str) -> None:
+    """Start a unit and those of its parts that are not running. Raises ``Refused`` or ``TimedOut``."""
+    _systemctl("start", unit)
+
+
 def stop_and_disable(unit: str, parts: Sequence[str], timeout: float) -> None:
     """Stop a unit gracefully within ``timeout`` seconds and disable it. Its ``parts`` are also stopped on return.
 

@@ -186,7 +186,7 @@ def remove_drop_ins(config: NodeConfig) -> None:
 
 def _role_unit_names(config: NodeConfig) -> list[str]:
     """Return the names of all units that a node can have, except the main unit."""
-    return [_role_unit_name(config, role) for role in (*_ROLE_DESCRIPTIONS, _COMMAND_FILES_ROLE)]
+    return [role_unit_name(config, role) for role in (*_ROLE_DESCRIPTIONS, _COMMAND_FILES_ROLE)]
 
 
 def node_unit_name(config: NodeConfig) -> str:
@@ -200,23 +200,24 @@ def render_units(config: NodeConfig, command_files_unit: str = "") -> dict[str, 
     ``command_files_unit`` is the content of the optional unit for command files.
     """
     roles = member_roles(config)
-    units = {_role_unit_name(config, role): _render_role_unit(config, role) for role in roles}
+    units = {role_unit_name(config, role): _render_role_unit(config, role) for role in roles}
     if command_files_unit:
-        units[_role_unit_name(config, _COMMAND_FILES_ROLE)] = command_files_unit
+        units[role_unit_name(config, _COMMAND_FILES_ROLE)] = command_files_unit
     units[node_unit_name(config)] = _render_node_unit(
         config, [*roles, *([_COMMAND_FILES_ROLE] if command_files_unit else [])]
     )
     return {name: unit_files.with_checksum_header(name, text) for name, text in units.items()}
 
 
-def _role_unit_name(config: NodeConfig, role: str) -> str:
+def role_unit_name(config: NodeConfig, role: str) -> str:
+    """Return the name of the unit that runs one process of the node."""
     return f"hasys-{config.instance}-{role}.service"
 
 
 def _render_role_unit(config: NodeConfig, role: str) -> str:
     after = "network.target"
     if role == "agent":
-        after += f" {_role_unit_name(config, 'guard')}"
+        after += f" {role_unit_name(config, 'guard')}"
     ordering = _GUARD_ORDERING if role == "guard" else f"After={after}\n"
     return f"""\
 [Unit]
@@ -325,7 +326,7 @@ def render_command_files_unit(config: NodeConfig, command_files: CommandFileWatc
     return f"""\
 [Unit]
 Description=hasys command files in {directory} ({config.name} of {config.cluster})
-After={_role_unit_name(config, "agent")}
+After={role_unit_name(config, "agent")}
 PartOf={node_unit_name(config)}
 StartLimitIntervalSec=0
 
@@ -341,7 +342,7 @@ WantedBy={node_unit_name(config)}
 
 
 def _render_node_unit(config: NodeConfig, roles: Sequence[str]) -> str:
-    wants = " ".join(_role_unit_name(config, role) for role in roles)
+    wants = " ".join(role_unit_name(config, role) for role in roles)
     stop_command = hasys_command(config, "node", "hand-over")
     common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
     hand_over = (

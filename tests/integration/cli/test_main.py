@@ -88,7 +88,8 @@ def test_commands_are_the_contract_plus_known_additions() -> None:
     additions = (
         "new volume join invite leave member backup restore run import command-files top telemetry renew docs what-if "
         "stop start cancel logs support manager networks try directory module check health restart "
-        "site drill quarantine edit upgrade uninstall protect unprotect diff maintenance rolling replica postgresql"
+        "site drill quarantine edit upgrade uninstall protect unprotect diff maintenance rolling replica postgresql "
+        "menu"
     )
     assert set(COMMANDS) == set(contract.split()) | set(additions.split())
 

@@ -1,0 +1,1 @@
+"""The numbered text menu of ``hasys menu``."""

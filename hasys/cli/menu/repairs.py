@@ -1,0 +1,217 @@
+"""Find what is wrong with a cluster, and the action that repairs each problem. This module does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from hasys.model.coded_messages import msg
+from hasys.model.placement_records import Phase
+from hasys.v1 import api_pb2 as api
+
+
+class NodeAction(Enum):
+    """An action of the menu that is not a hasys command, or that needs further input."""
+
+    START = auto()
+    RESTART_AGENT = auto()
+    REPLACE_PEER = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Repair:
+    """A problem and the action that is offered for it."""
+
+    label: str
+    action: tuple[str, ...] | NodeAction
+    """The arguments of a hasys command, or an action of the menu."""
+    warning: str = ""
+    """The data that the action can lose. If set, the operator must type ``subject`` to confirm."""
+    subject: str = ""
+    """The group or node that the action is about."""
+
+
+@dataclass(frozen=True, slots=True)
+class Situation:
+    """The state of the cluster and of the node on which the menu runs."""
+
+    status: api.StatusResponse | None = None
+    """The cluster's status, or None if no member responds."""
+    error: str = ""
+    """Why there is no status."""
+    node: str = ""
+    """The member on this machine, or "" if there is none."""
+    peers: tuple[str, ...] = ()
+    """The other members, according to node.yaml."""
+    stopped_roles: tuple[str, ...] = ()
+    """The hasys processes that should run on this node and do not."""
+    quarantined: int = 0
+    """The number of entries in this node's quarantine."""
+    overridden: Collection[str] = ()
+    """The groups that run on this node under a quorum override."""
+    outdated: Mapping[str, Collection[str]] = field(default_factory=dict)
+    """For each group that runs nowhere, the nodes that can start it only if the operator accepts a loss of data."""
+
+
+def find_repairs(situation: Situation) -> list[Repair]:
+    """Return the repairs that apply now, beginning with those that cannot lose data."""
+    status, repairs = situation.status, list[Repair]()
+    if situation.stopped_roles:
+        label = msg(
+            "menu.repair_start_node",
+            "hasys is not running on {node} ({names}): start it",
+            node=situation.node,
+            names=", ".join(situation.stopped_roles),
+        )
+        repairs.append(Repair(label, NodeAction.START))
+    if status is not None and status.cluster.quorum:
+        repairs += _repairs_with_majority(situation, status)
+    elif status is not None and situation.node and not situation.stopped_roles:
+        repairs += _repairs_without_majority(situation, status)
+    if situation.quarantined:
+        label = msg(
+            "menu.repair_quarantine",
+            "{node} has quarantined data: list it (to export or delete it, see 'hasys docs quarantine')",
+            node=situation.node,
+        )
+        repairs.append(Repair(label, ("quarantine", "list")))
+    return sorted(repairs, key=lambda repair: bool(repair.warning))
+
+
+def _repairs_with_majority(situation: Situation, status: api.StatusResponse) -> Iterator[Repair]:
+    states = {node.name: node.state for node in status.nodes}
+    for group in status.groups:
+        yield from _group_repairs(group)
+        if group.phase in (Phase.RUNNING, Phase.DEGRADED):
+            yield from _replica_repairs(group, states)
+        for node in situation.outdated.get(group.name, ()):
+            yield _takeover(group.name, node, is_outdated=True)
+    blocked_nodes = {node for group in status.groups if is_blocked(group) for node in group.nodes}
+    for node, state in states.items():
+        if state == "Drained":
+            label = msg("menu.repair_undrain", "{node} is drained: let it run groups again", node=node)
+            yield Repair(label, ("undrain", node))
+        elif state == "Lost" and node in blocked_nodes:
+            yield Repair(
+                msg(
+                    "menu.repair_fence_confirm",
+                    "{node} is lost, and a group is blocked: confirm that it is off",
+                    node=node,
+                ),
+                ("fence-confirm", node, "--yes"),
+                msg(
+                    "menu.fence_confirm_warning",
+                    "Check that {node} is powered off and stays off. If it is still running, two nodes will serve the "
+                    "same address and write the same data.",
+                    node=node,
+                ),
+                node,
+            )
+
+
+def is_blocked(group: api.GroupView) -> bool:
+    """Return whether a group should run and cannot start."""
+    return not group.stopped and group.phase in (Phase.BLOCKED, Phase.FAILING_OVER)
+
+
+def _group_repairs(group: api.GroupView) -> Iterator[Repair]:
+    name = group.name
+    if group.stopped:
+        yield Repair(msg("menu.repair_start", "{group} is stopped: start it", group=name), ("start", name))
+    elif group.phase == Phase.FAILED or any(resource.state == "Failed" for resource in group.resources):
+        label = msg("menu.repair_retry", "{group} has failed: retry it (fix the cause first)", group=name)
+        yield Repair(label, ("retry", name))
+    if group.paused:
+        label = msg("menu.repair_resume", "{group} is paused: re-enable automatic failover", group=name)
+        yield Repair(label, ("resume", name))
+
+
+def _replica_repairs(group: api.GroupView, states: Mapping[str, str]) -> Iterator[Repair]:
+    for resource in group.resources:
+        replicas = {copy.node: copy.state for copy in resource.copies}
+        replicas |= {replica.node: replica.state for replica in resource.database.replicas}
+        for node, state in replicas.items():
+            if state not in ("Broken", "Behind") or node == group.active or states.get(node, "Lost") == "Lost":
+                continue
+            yield Repair(
+                msg(
+                    "menu.repair_rebuild",
+                    "the replica of {name} on {node} is {state}: rebuild it from {source}",
+                    name=f"{group.name}/{resource.name}",
+                    node=node,
+                    state=state,
+                    source=group.active,
+                ),
+                ("replica", "rebuild", group.name, node, "--resource", resource.name, "--yes"),
+                msg(
+                    "menu.rebuild_warning",
+                    "The data on {source} replaces the replica on {node}, whose old data goes to the quarantine. "
+                    "{node} cannot take over until the rebuild ends.",
+                    source=group.active,
+                    node=node,
+                ),
+                node,
+            )
+
+
+def _repairs_without_majority(situation: Situation, status: api.StatusResponse) -> Iterator[Repair]:
+    node = situation.node
+    for group in status.groups:
+        if group.active == node and group.phase == Phase.FAILED:
+            label = msg(
+                "menu.repair_restart_agent",
+                "{group} has failed: restart the agent on {node} to retry it (fix the cause first)",
+                group=group.name,
+                node=node,
+            )
+            yield Repair(label, NodeAction.RESTART_AGENT)
+        elif takeover := local_takeover(situation, group):
+            yield takeover
+    for peer in situation.peers if status.cluster.policy else ():
+        label = msg("menu.repair_replace", "{node} does not respond: replace it if it is permanently lost", node=peer)
+        warning = msg(
+            "menu.replace_warning",
+            "{node} can never rejoin afterward, and data that only {node} has is not used again.",
+            node=peer,
+        )
+        yield Repair(label, NodeAction.REPLACE_PEER, warning, peer)
+
+
+def local_takeover(situation: Situation, group: api.GroupView) -> Repair | None:
+    """Return the action that starts a group on this node without a majority, or None if there is none."""
+    if group.stopped or is_held_locally(situation, group) or situation.node not in group.nodes:
+        return None
+    return _takeover(group.name, situation.node, is_outdated=situation.node in situation.outdated.get(group.name, ()))
+
+
+def is_held_locally(situation: Situation, group: api.GroupView) -> bool:
+    """Return whether this node runs or starts a group although there is no majority."""
+    is_permitted = group.active == situation.node and group.phase in (Phase.DEGRADED, Phase.STARTING, Phase.FAILED)
+    return is_permitted or group.held_by == situation.node
+
+
+def _takeover(group: str, node: str, *, is_outdated: bool) -> Repair:
+    command = ("failover", group, "--force", "--to", node)
+    warning = msg(
+        "menu.takeover_warning",
+        "Check that no other node runs {group}; a failed ping is no proof. Otherwise two nodes serve it, and the "
+        "writes of one will be lost.",
+        group=group,
+    )
+    if not is_outdated:
+        label = msg("menu.repair_takeover", "{group} does not run here: force it to {node}", group=group, node=node)
+        return Repair(label, command, warning, group)
+    label = msg(
+        "menu.repair_accept_loss",
+        "the replica of {group} on {node} is outdated: start from it and LOSE DATA",
+        group=group,
+        node=node,
+    )
+    loss = msg(
+        "menu.accept_loss_warning",
+        "Acknowledged writes that {node} lacks WILL BE LOST. If you can, start the node that ran {group} last instead.",
+        group=group,
+        node=node,
+    )
+    return Repair(label, (*command, "--accept-loss"), loss + "\n" + warning, group)

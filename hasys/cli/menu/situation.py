@@ -1,0 +1,98 @@
+"""Collect the state of the cluster and of this node for ``hasys menu``. No part of it needs a majority."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.menu.repairs import Situation, is_blocked
+from hasys.config import NodeConfig
+from hasys.linux import procfs
+from hasys.model.errors import HasysError, Refused
+from hasys.model.farm_names import is_instance
+from hasys.model.placement_records import Phase
+from hasys.node import database_override
+from hasys.node.quorum_override import fetch_overridden_groups, merge_local_guard_status
+from hasys.node.supervised_process_specs import member_roles
+from hasys.reconciler import persistent_object_cache
+from hasys.util.quarantine import Quarantine
+from hasys.util.role_lock import RoleLock
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+
+def read_situation(config: NodeConfig | None) -> Situation:
+    """Return the current situation. ``config`` belongs to the member on this machine, if there is one."""
+    try:
+        situation = run_with_client(lambda cluster: _query_cluster(cluster, config))
+    except HasysError as error:
+        situation = Situation(error=str(error))
+    if config is None:
+        return situation
+    return replace(
+        situation,
+        node=config.name,
+        peers=tuple(member.name for member in config.members if member.name != config.name),
+        stopped_roles=tuple(role for role, state, _, _ in process_rows(config) if state == "Stopped"),
+        quarantined=len(Quarantine(config.quarantine_index_dir).entries()),
+    )
+
+
+def process_rows(config: NodeConfig) -> list[tuple[str, str, str, str]]:
+    """Return the role, state, PID and number of restarts of each hasys process of this node."""
+    rows = []
+    for role in member_roles(config):
+        lock = RoleLock(config.run_dir, role)
+        holder = lock.recorded_holder()
+        stat = holder and procfs.stat(holder.pid)
+        state = "Stopped" if not stat else "Suspended" if stat.state in "Tt" else "Running"
+        rows.append((role, state, str(holder.pid) if holder else "-", str(max(0, lock.read_acquisition_count() - 1))))
+    return rows
+
+
+async def _query_cluster(cluster: ClusterClient, config: NodeConfig | None) -> Situation:
+    status = await cluster.status()
+    if status.cluster.quorum:
+        outdated = {g.name: await _find_outdated_nodes(cluster, g) for g in status.groups if is_blocked(g)}
+        return Situation(status, outdated=outdated)
+    if config is None:
+        return Situation(status)
+    _add_cached_groups(status, config)
+    await merge_local_guard_status(status)
+    outdated = {g.name: [config.name] for g in status.groups if _lacks_commits(config, g.name)}
+    return Situation(status, overridden=await fetch_overridden_groups(config.guard_socket), outdated=outdated)
+
+
+def _add_cached_groups(status: api.StatusResponse, config: NodeConfig) -> None:
+    """Complete the groups from the agent's cache.
+
+    A status without a majority lists no nodes for a group, and lacks the groups that a restarted store has not loaded.
+    """
+    for group in (obj.group for obj in persistent_object_cache.read_objects(config) if obj.HasField("group")):
+        name = group.metadata.name
+        if not is_instance(name):
+            view = next((g for g in status.groups if g.name == name), None)
+            view = view or status.groups.add(
+                name=name, phase=Phase.BLOCKED.value, stopped=group.status.assignment.stopped
+            )
+            for node in group.spec.nodes:
+                view.nodes.setdefault(node.name, "")
+
+
+async def _find_outdated_nodes(cluster: ClusterClient, group: api.GroupView) -> list[str]:
+    outdated = []
+    for node in sorted(group.nodes):
+        spec = pb.OperationSpec(type=pb.OperationSpec.Failover, group=group.name, node=node, force=True)
+        with contextlib.suppress(HasysError):  # No repair is offered for that node then.
+            if (await cluster.what_if(api.WhatIfRequest(operation=spec))).needs:
+                outdated.append(node)
+    return outdated
+
+
+def _lacks_commits(config: NodeConfig, group: str) -> bool:
+    try:
+        database_override.check_in_sync(config, group)
+    except Refused:
+        return True
+    return False
