@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,18 +15,11 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.model.coded_messages import msg
 from hasys.model.detection import DERIVED_FIELDS, Detection
+from hasys.model.durations import UNITS, parse_nanoseconds
 from hasys.model.timing import LEGACY_PROFILES, InvalidTiming, Timing, resolve_profile
 from hasys.v1 import api_pb2, rules_pb2
 from hasys.v1 import objects_pb2 as pb
-
-_UNITS = {"ms": 1_000_000, "s": 1_000_000_000, "m": 60_000_000_000, "h": 3_600_000_000_000}
-"""The number of nanoseconds in each unit."""
-_DURATION_TERM = re.compile(r"(\d{1,12}(?:\.\d{1,9})?)(ms|s|m|h)")
-_DURATION = re.compile(rf"(?:{_DURATION_TERM.pattern})+", re.ASCII)
-_MAX_DURATION_NS = 315_576_000_000 * 1_000_000_000
-"""The largest value that google.protobuf.Duration allows."""
 
 
 def seconds(value: Duration) -> float:
@@ -58,23 +50,7 @@ def parse_duration(text: str) -> Duration:
 
     Raise ``ValueError`` with the problem and the fix if the text is invalid.
     """
-    if not _DURATION.fullmatch(text):
-        if re.fullmatch(r"\d+(\.\d+)?", text, re.ASCII):
-            raise ValueError(
-                msg(
-                    "format.duration_without_unit",
-                    "{quoted} has no unit: use {text}s or {text}ms",
-                    quoted=repr(text),
-                    text=text,
-                )
-            )
-        raise ValueError(
-            msg("format.duration", "{text!r} is not a duration such as 500ms, 1.5s, 2m or 1h", text=text[:40])
-        )
-    total = int(sum(Decimal(number) * _UNITS[unit] for number, unit in _DURATION_TERM.findall(text)))
-    if total > _MAX_DURATION_NS:
-        raise ValueError(msg("format.duration_too_long", "{text!r} is too long", text=text))
-    return _duration_from_nanoseconds(total)
+    return _duration_from_nanoseconds(parse_nanoseconds(text))
 
 
 def format_duration(value: Duration) -> str:
@@ -88,12 +64,12 @@ def format_duration(value: Duration) -> str:
 @lru_cache(maxsize=256)
 def _format_nanoseconds(total: int) -> str:
     sign, total = ("-", -total) if total < 0 else ("", total)
-    if total and total % _UNITS["h"] == 0:
-        return f"{sign}{total // _UNITS['h']}h"
-    if total > _UNITS["m"] and total % _UNITS["m"] == 0:
-        return f"{sign}{total // _UNITS['m']}m"
-    unit = "ms" if 0 < total < _UNITS["s"] else "s"
-    number = format(Decimal(total) / _UNITS[unit], "f")
+    if total and total % UNITS["h"] == 0:
+        return f"{sign}{total // UNITS['h']}h"
+    if total > UNITS["m"] and total % UNITS["m"] == 0:
+        return f"{sign}{total // UNITS['m']}m"
+    unit = "ms" if 0 < total < UNITS["s"] else "s"
+    number = format(Decimal(total) / UNITS[unit], "f")
     if "." in number:
         number = number.rstrip("0").rstrip(".")
     return f"{sign}{number}{unit}"

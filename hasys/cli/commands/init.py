@@ -14,7 +14,6 @@ import click
 from click.core import ParameterSource
 
 from hasys.api.join.token import JOIN_PORT
-from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
 from hasys.cli.arbiter_options import bucket_options
 from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
@@ -23,6 +22,7 @@ from hasys.cli.router_setup import accept_router, recommend_policy
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, POLICIES, SAFE
 from hasys.model.coded_messages import msg
 from hasys.model.detection import Detection
+from hasys.model.durations import UNITS, parse_nanoseconds
 from hasys.model.timing import PROFILES, format_seconds
 from hasys.node import paths as node_paths
 from hasys.node import systemd
@@ -290,7 +290,7 @@ def _parse_detection(interval: str | None, misses: int | None) -> Detection | No
             msg("cli_init.detection_incomplete", "--heartbeat-interval and --heartbeat-misses must be used together")
         )
     try:
-        return Detection(seconds(parse_duration(interval)), misses)
+        return Detection(parse_nanoseconds(interval) / UNITS["s"], misses)
     except ValueError as error:
         raise click.BadParameter(error.args[0], param_hint="--heartbeat-interval") from None
 
