@@ -79,6 +79,8 @@ class ResourcesService:
         self._writer = writer
         self._streams = streams
         self._metrics = metrics
+        self._newest_statuses: dict[str, tuple[str, float]] = {}
+        """The session and the send time of each node's newest report that had statuses."""
         self._initial_mode, self._in_etcd = Mode(policy), in_etcd
         self._delays = DelayEstimator(time.monotonic)
 
@@ -358,6 +360,7 @@ class ResourcesService:
         if request.HasField("figures") and self._machine.node(request.node) is not None:
             self._metrics.put(request.node, request.figures)
         receipt = self._build_report_context(request, call)
+        self._discard_outdated_statuses(request)
 
         async def write(part: int) -> api_pb2.ReportResponse:
             refused, mutations = plan_report_mutations(request, call.caller, self._machine, receipt)
@@ -444,6 +447,21 @@ class ResourcesService:
             return api_pb2.SaveFileResponse(resource_version=written)
 
         return await _retry_write_on_errors(write, Conflict)
+
+    def _discard_outdated_statuses(self, request: api_pb2.ReportRequest) -> None:
+        """Remove the statuses from a report that a newer one has overtaken, as can happen when a partition ends.
+
+        The agent sends only changes, so it would never correct them.
+        """
+        has_statuses = request.statuses or request.copies or request.monitors
+        if not has_statuses or not request.session or self._machine.node(request.node) is None:
+            return
+        session, sent = request.session[:64], seconds(request.sent)
+        newest_session, newest_sent = self._newest_statuses.get(request.node, ("", 0.0))
+        if session == newest_session and sent < newest_sent:
+            del request.statuses[:], request.copies[:], request.monitors[:]
+        else:
+            self._newest_statuses[request.node] = session, sent
 
     def _build_report_context(self, request: api_pb2.ReportRequest, call: CallContext) -> ReportContext:
         delay = 0.0

@@ -83,6 +83,15 @@ async def test_node_cannot_change_record_for_another_node(node):
         await node.change_copies(change_request(node="n2"))
 
 
+async def test_report_that_arrives_after_a_newer_one_changes_no_status(cluster, node):
+    key = pb.Key(kind="PostgreSQL", group="web", name="db")
+    for state, sent in (("Running", 2), ("Starting", 1)):
+        report = api_pb2.StatusReport(key=key, status=pb.ResourceStatus(node="n1", epoch=1, state=state))
+        request = api_pb2.ReportRequest(node="n1", statuses=[report], session="agent", sent={"seconds": sent})
+        await node.call("/hasys.v1.Resources/Report", request, api_pb2.ReportResponse, 5, changes=True)
+    assert cluster.machine.get(Ref("PostgreSQL", "web", "db")).postgresql.status.state == "Running"
+
+
 async def test_report_updates_resource_and_replica_status_and_keeps_other_replicas(cluster, node):
     key = pb.Key(kind="PostgreSQL", group="web", name="db")
     other = await cluster.client("node", "n2")
