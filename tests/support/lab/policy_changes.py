@@ -6,6 +6,7 @@ import json
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from hasys.lab.cluster import group_of, hasys_command
 from hasys.lab.database import Writer
@@ -14,7 +15,7 @@ from hasys.lab.shell import until
 from tests.support.databases import postgresql_versions
 from tests.support.lab.environment import pause
 from tests.support.lab.instrumented import Cluster, Lab
-from tests.support.lab.replicated_directory import VIP, DirectoryWorkload, manifest, mount_node_disks
+from tests.support.lab.replicated_directory import SERVER_SCRIPT, VIP, DirectoryWorkload, manifest, mount_node_disks
 
 DATABASE_VIP = "10.77.0.101"
 WAIT_SECONDS = 90.0
@@ -118,12 +119,21 @@ class ChangingCluster:
         gaps = {"address": self.probe.outage(began, ended)}
         gaps |= {"commits": self.writer.outage(began, ended)} if self.writer else {}
         print(f"{label}: {ended - began:.1f} s; " + "; ".join(f"{name} {gap}" for name, gap in gaps.items()))
-        assert self._epochs_and_servers() == before
+        assert self._epochs_and_servers() == before, self.cluster.hasys("events", "--limit", "40")
         assert not [q for q in self.probe.questions(began) if q.sent < ended and not q.received], "a lost request"
 
     def _epochs_and_servers(self) -> object:
-        servers = [machine.processes("create_server") for machine in self.lab.machines.values() if machine.on]
-        return [self.cluster.group(group)["epoch"] for group in self.groups], sorted(filter(None, servers))
+        pids = [pid for machine in self.lab.machines.values() if machine.on for pid in machine.processes("python3")]
+        servers = [pid for pid in pids if _is_application(pid)]
+        assert servers
+        return [self.cluster.group(group)["epoch"] for group in self.groups], servers
+
+
+def _is_application(pid: int) -> bool:
+    try:
+        return SERVER_SCRIPT in Path(f"/proc/{pid}/cmdline").read_text()
+    except OSError:
+        return False
 
 
 def _is_database_in_sync(status: Status) -> bool:
