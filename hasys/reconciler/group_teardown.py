@@ -79,6 +79,7 @@ class GroupReleaser:
                 context.reporter.record_event("ForeignAddressRemoved", ref_of(virtual_ips[assigned.address]), 0, cause)
         await self._release_unassigned_disks(planned_mounts(plan))
         if epoch <= context.guard.released_epoch(self._group):
+            context.guard.forget_fenced_plan(self._group)
             return ""
         try:
             await context.guard.release(self._group, epoch)

@@ -119,6 +119,15 @@ class GuardConnection:
         """Return the guard's fence plan: the group's addresses, processes and mounts that may exist here."""
         return self._plans.get(group)
 
+    def forget_fenced_plan(self, group: str) -> None:
+        """Forget a plan that the guard has revoked, once its entries are cleaned up.
+
+        The plan lists the cgroups of the group's replicas, so every further cleanup would kill those again.
+        """
+        plan = self._plans.get(group)
+        if plan is not None and plan.epoch <= self.released_epoch(group):
+            del self._plans[group]
+
     def groups_with_fence_plans(self) -> frozenset[str]:
         """Return the groups of which this node may hold something."""
         return frozenset(self._plans)

@@ -70,6 +70,10 @@ class FakeGuard:
     def plan_of(self, group: str) -> Plan | None:
         return self.plans.get(group)
 
+    def forget_fenced_plan(self, group: str) -> None:
+        if group in self.plans and self.plans[group].epoch <= self.released_epoch(group):
+            del self.plans[group]
+
     def released_epoch(self, group: str) -> int:
         return self.released_epochs.get(group, 0)
 

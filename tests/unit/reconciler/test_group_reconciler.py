@@ -162,6 +162,15 @@ async def test_revoked_holder_kills_instead_of_stopping_gracefully(tmp_path: Pat
         assert agent.log == ["kill app", "remove 10.0.0.9 eth0", "release web@1"]
 
 
+async def test_plan_that_the_guard_revoked_is_cleaned_up_only_once(tmp_path: Path) -> None:
+    async with running_agent(tmp_path) as agent:
+        await start_web_group(agent)
+        agent.guard.released_epochs["web"] = 1
+        agent.put(group("n2", 2))
+        await settle(1)
+        assert "web" not in agent.guard.plans, "each cleanup kills the replicas that the plan lists"
+
+
 async def test_blocked_release_is_reported_and_retried(tmp_path: Path) -> None:
     async with running_agent(tmp_path) as agent:
         await start_web_group(agent)

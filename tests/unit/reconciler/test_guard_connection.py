@@ -161,6 +161,18 @@ async def test_revoked_epoch_counts_as_released() -> None:
         assert woken == [None, "web"]
 
 
+async def test_only_a_revoked_plan_is_forgotten() -> None:
+    client = FakeGuardClient(guard_snapshot())
+    async with running_connection(FakeConnector(client)) as (connection, _):
+        await connection.send_plan(PLAN)
+        connection.forget_fenced_plan("web")
+        await client.event_sender.send(Revoked("web", 3, "moved"))
+        await anyio.wait_all_tasks_blocked()
+        assert connection.plan_of("web") == PLAN
+        connection.forget_fenced_plan("web")
+        assert connection.plan_of("web") is None
+
+
 async def test_release_drops_plan_and_permit() -> None:
     async with running_connection(FakeConnector(FakeGuardClient(guard_snapshot()))) as (connection, _):
         assert await connection.send_plan(PLAN)
