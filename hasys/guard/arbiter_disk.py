@@ -347,14 +347,13 @@ class Arbiter:
     def set_standalone(self, group: str, standalone: bool) -> bool:
         """Set whether this node continues without the peer's replica of a group, using the arbiter disk.
 
-        Return the result of :meth:`hasys.lease.disk_lock.ClaimTable.set_standalone`: True once the flag is on the disk,
-        or if it was cleared.
+        Return the result of :meth:`hasys.lease.arbiter_locks.ArbiterLocks.set_standalone`.
 
         Raise ``Refused`` if the flag is not on the disk yet and the arbiter is unusable.
         """
         if standalone != self.locks.claim_table.is_standalone(group):
             self._hasten_next_round()  # Clients wait for a set flag, and the peer's takeover for a cleared one.
-        published = self.locks.claim_table.set_standalone(group, standalone)
+        published = self.locks.set_standalone(group, standalone)
         if self.error and not published:
             raise Refused(self.error)
         return published

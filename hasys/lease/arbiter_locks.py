@@ -97,6 +97,16 @@ class ArbiterLocks:
         idle = holder.tokens().keys() - holder.held_groups().keys() if not holder.lease_status(now)[0] else set()
         self.interrupted = set(filter(self.claim_table.is_lock_held, (self.interrupted | expired) & idle))
 
+    def set_standalone(self, group: str, standalone: bool) -> bool:
+        """Set whether this node continues without the peer's replica, and return whether that has taken effect.
+
+        An operator's quorum override has no claim that could carry the flag, but it declares the peer to be off. The
+        flag is published when a leader adopts the group.
+        """
+        held = self.holder.held_groups().get(group)
+        is_forced = held is not None and held.right is HoldBasis.OVERRIDE
+        return self.claim_table.set_standalone(group, standalone) or is_forced
+
     def _on_peer_activity(self, now: float) -> None:
         if self.holder.lease_status(now)[0]:
             self.up_to_date |= self.holder.answered_at > self._lost_at

@@ -446,6 +446,17 @@ def test_cold_start_starts_group_that_this_node_held_last() -> None:
     assert harness.address_filter.held == {"web": {IP.address}}
 
 
+def test_forced_failover_may_acknowledge_writes_although_it_has_no_lock() -> None:
+    harness = ArbiterHarness()
+    harness.arbiter_disk.blocks["n2"] = peer_block(1, web=LockClaim(3, owned=True, standalone=True))
+    harness.run_for(2.0, leader=False, peer=False)
+    assert harness.guard.arbiter is not None
+    assert not harness.guard.arbiter.set_standalone("web", True)
+    harness.guard.start_override("web", 9, "n2 has no power")
+    harness.run_for(2.0, leader=False, peer=False)
+    assert harness.guard.arbiter.set_standalone("web", True)
+
+
 def test_status_reports_locks_and_peer_contact(standby: ArbiterHarness) -> None:
     arbiter = standby.guard.arbiter
     assert arbiter is not None
