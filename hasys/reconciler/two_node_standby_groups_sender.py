@@ -16,6 +16,7 @@ from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.reconciler.supervision import is_in_maintenance
+from hasys.store.record_conversion import replica_record_of
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -52,6 +53,7 @@ class StandbyGroupsSender(ChangeSender):
                 for name, group in self._cache.groups.items()
                 if (epoch := takeover_epoch(group, self._node))
                 and self.is_in_sync(name)
+                and self._are_volumes_in_sync(group)
                 and not is_in_maintenance(self._cache, name, group.status.assignment.node)
             }
         )
@@ -60,6 +62,15 @@ class StandbyGroupsSender(ChangeSender):
         if current != self._last_sent:
             await self._guard.set_standby(groups)
             self._last_sent = current
+
+    def _are_volumes_in_sync(self, group: pb.Group) -> bool:
+        """Return whether the store lets this node serve the group's DRBD volumes."""
+        resources = self._cache.resources(group.metadata.name)
+        return all(
+            replica_record_of(record).can_serve(self._node)
+            for name, record in group.status.copies.items()
+            if isinstance(resources.get(name), pb.ReplicatedVolume)
+        )
 
     def _post_lease_activity_seconds(self, group: str) -> float:
         """Return the seconds for which the group's resources can remain active after the Active's lease expires.
@@ -85,11 +96,11 @@ class StandbyGroupsSender(ChangeSender):
 def takeover_epoch(group: pb.Group, node: str) -> int:
     """Return the epoch at which ``node`` would take over the group without its Active, or 0 if it would not.
 
-    There is no takeover if an operator has reserved the decision (the group is Manual, paused or stopped), or has yet
-    to repair a failure of the group on this node.
+    There is no takeover if an operator has reserved the decision (the group is Manual, paused or stopped). An earlier
+    failure on this node is no obstacle, as for a leader that has no other node to choose.
     """
     assignment, spec = group.status.assignment, group.spec
     is_automatic = spec.failover.mode == pb.Failover.Auto and not group.status.paused
-    should_run = not (assignment.stopped or group.metadata.HasField("deleting")) and node not in group.status.failures
+    should_run = not (assignment.stopped or group.metadata.HasField("deleting"))
     is_standby = any(candidate.name == node for candidate in spec.nodes) and assignment.node not in ("", node)
     return max(assignment.epoch, assignment.previous_epoch) + 1 if is_automatic and should_run and is_standby else 0

@@ -69,10 +69,6 @@ def set_deleting(web: pb.Group) -> None:
     web.metadata.deleting.CopyFrom(Timestamp(seconds=1))
 
 
-def set_failed_here(web: pb.Group) -> None:
-    web.status.failures[NODE].epoch = 3
-
-
 def unassign(web: pb.Group) -> None:
     web.status.assignment.node = ""
 
@@ -84,6 +80,12 @@ def assign_here(web: pb.Group) -> None:
 def exclude_this_node(web: pb.Group) -> None:
     del web.spec.nodes[:]
     web.spec.nodes.add(name="n2")
+
+
+def test_earlier_failure_on_this_node_does_not_prevent_a_takeover() -> None:
+    web = group_on_n2()
+    web.status.failures[NODE].epoch = 3
+    assert takeover_epoch(web, NODE) == 5
 
 
 def test_takeover_epoch_exceeds_every_known_epoch() -> None:
@@ -100,7 +102,6 @@ def test_takeover_epoch_exceeds_every_known_epoch() -> None:
         set_paused,
         set_stopped,
         set_deleting,
-        set_failed_here,
         unassign,
         assign_here,
         exclude_this_node,
@@ -149,6 +150,21 @@ async def test_drained_node_is_standby_for_no_group() -> None:
         await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
     assert guard.updates == [{}]
+
+
+@pytest.mark.parametrize(("partner", "groups"), [(NODE, {"web"}), ("", set())])
+async def test_node_is_standby_only_if_its_drbd_replica_is_in_sync(partner: str, groups: set[str]) -> None:
+    cache, guard, web = ObjectCache(), RecordingGuard(), group_on_n2()
+    web.status.copies["volume"].CopyFrom(pb.Copies(system="1", primary="n2", partner=partner))
+    volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="volume", group="web"))
+    cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in (web, volume)], synced=True))
+    sender = StandbyGroupsSender(cache, guard, NODE)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(sender.run)
+        sender.schedule_send()
+        await anyio.wait_all_tasks_blocked()
+        tasks.cancel_scope.cancel()
+    assert [set(update) for update in guard.updates] == [groups]
 
 
 def disk(unmount: float | None = None) -> pb.SharedDisk:
