@@ -244,6 +244,23 @@ def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
     return newer is not record
 
 
+def may_peer_have_diverged(node: str, group: Group, view: ClusterView) -> bool:
+    """Return whether the other of two nodes may have writes that the stored in-sync set does not account for.
+
+    A report from before that node's last boot proves nothing, however long ago the nodes reconnected.
+    """
+    record = group.record.directories
+    peers = {name: replica for name, replica in group.directory_replicas.items() if name != node and name in view.nodes}
+    reported = current_incarnations(group, view)
+    if any(
+        name not in reported and group.find_candidate(name) and has_recent_contact(view.nodes[name], view)
+        for name in peers
+    ):
+        return True
+    metadata = [replica.metadata for replica in peers.values() if replica.metadata is not None]
+    return resolve_divergence(record, metadata) is not record
+
+
 def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
     """Return the in-sync set formed from the reports of all nodes, or the reason why it cannot be formed yet."""
     nodes = group.nodes_by_priority

@@ -104,6 +104,7 @@ class Store:
         self.api = ApiServer(
             config, self.engine, self.machine, self.hub, self.status.fill_status_incrementally, self._extra_rpc_methods,
             self.status.metrics, private_target=shared_ports.api_target if shared_ports else "",
+            get_view=lambda: self.status.view(self._clock()),
         )  # fmt: skip
         self.controllers.set_authorizer(self.api.operation_denial_reason)
         self.leadership = ReachabilityMonitor(

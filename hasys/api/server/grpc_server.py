@@ -49,6 +49,7 @@ from hasys.api.server.status_service import StatusBuilder, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.api.server.write_call_batching import WriteBatcher
 from hasys.config import Member, NodeConfig
+from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable
 from hasys.model.network_faults import LostTraffic, PathFault
@@ -90,11 +91,13 @@ class ApiServer:
         metrics: StoreMetrics | None = None,
         *,
         private_target: str = "",
+        get_view: Callable[[], ClusterView | None] = lambda: None,
     ) -> None:
         """``extra_methods`` supplies the RPCs that other parts of the process implement.
 
         ``metrics`` receives the node reports that are not part of the replicated state. With None, they are discarded.
         ``private_target`` is the gRPC address that replaces the member's own on a shared witness.
+        ``get_view`` returns the leader's view of the cluster, or None on another member.
         """
         self._config = config
         self._engine = engine
@@ -125,6 +128,7 @@ class ApiServer:
             config.initial_policy,
             in_etcd=config.etcd is not None,
             initial_timing=config.initial_cluster_timing(),
+            get_view=get_view,
         )
         services = {
             "Resources": resources,

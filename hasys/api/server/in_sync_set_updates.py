@@ -13,13 +13,24 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import TAKEOVER_POLICIES
 from hasys.lease.policy_change import PolicyRecord
+from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.in_sync_set import Add, Begin, Change, Drop, GiveBack, Report, Settle, apply_change
+from hasys.placement.directory_replica_eligibility import may_peer_have_diverged
 from hasys.store.record_conversion import group_record, in_sync_set_of, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
+
+
+def check_peer_has_reported(request: api_pb2.ChangeCopySetRequest, view: ClusterView | None) -> None:
+    """Raise ``Refused`` if a node of a two-node cluster must not become the primary yet. The agent asks again."""
+    group = view.groups.get(request.group) if view is not None and view.two_node_takeover else None
+    if view is not None and group is not None and may_peer_have_diverged(request.node, group, view):
+        raise Refused(
+            msg("agent_directory.waiting_for_peer", "waiting to learn whether the other node wrote without quorum")
+        )
 
 
 def plan_in_sync_set_change(

@@ -25,7 +25,7 @@ from hasys.api.server.call_context import CallContext, CommandWriter, committed_
 from hasys.api.server.config_audit_events import audit_event_mutations, has_same_spec
 from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
 from hasys.api.server.event_list import count_expired_after_cursor, select_events
-from hasys.api.server.in_sync_set_updates import plan_in_sync_set_change
+from hasys.api.server.in_sync_set_updates import check_peer_has_reported, plan_in_sync_set_change
 from hasys.api.server.major_version_updates import is_version_change, plan_version_change
 from hasys.api.server.replica_record_updates import plan_record_change, plan_record_replacement
 from hasys.api.server.report_transit_time import DelayEstimator
@@ -33,6 +33,7 @@ from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AG
 from hasys.config.policy_mode import Mode
 from hasys.lease.policy_change import PolicyRecord
 from hasys.model import cluster_level, compat
+from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, HasysError, NotFound
 from hasys.model.timing import Timing
@@ -69,11 +70,12 @@ class ResourcesService:
         *,
         in_etcd: bool = False,
         initial_timing: Timing | None = None,
+        get_view: Callable[[], ClusterView | None] = lambda: None,
     ) -> None:
         """Create the service. ``policy`` says how a two-node cluster without a witness continues without quorum."""
         self._machine = machine
         self._hub = hub
-        self._initial_timing = initial_timing
+        self._initial_timing, self._get_view = initial_timing, get_view
         self._node_watches = node_watches
         self._agent_streams = StreamLimiter(MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT)
         self._writer = writer
@@ -408,6 +410,8 @@ class ResourcesService:
             return api_pb2.ChangeCopySetResponse(copies=group.status.directories)
 
         async def write(part: int) -> api_pb2.ChangeCopySetResponse:
+            if self._policy and request.HasField("begin"):
+                check_peer_has_reported(request, self._get_view())
             mutation, response = plan_in_sync_set_change(request, self._machine, self._policy)
             if mutation is not None:
                 await self._writer.write(call, [mutation], part=part)

@@ -220,3 +220,23 @@ def test_replica_of_site_that_yielded_does_not_replace_in_sync_set() -> None:
     )
     restored = decide_for(group).groups["shop"].directories
     assert set(restored.members) == {"n2"}, "after a restore from an old backup, the newest replica counts"
+
+
+WROTE_ALONE = ReplicaMetadata(
+    copies=CopySet({"n2": "earlier.1"}, "n2", 2, 70, 140, "line"), since=IN_SYNC_SET.generation
+)
+
+
+@pytest.mark.parametrize(
+    ("report", "must_wait"),
+    [
+        (DirectoryReplica("earlier.1", INTACT), True),
+        (DirectoryReplica(f"{BOOT}.9", WROTE_ALONE), True),
+        (DirectoryReplica(f"{BOOT}.9", INTACT), False),
+        (DirectoryReplica(""), False),
+    ],
+    ids=["before-reboot", "wrote-alone", "current", "broken"],
+)
+def test_primary_of_two_nodes_waits_for_a_current_report_of_its_peer(report: DirectoryReplica, must_wait: bool) -> None:
+    group = make_group(reports={"n1": DirectoryReplica(INCARNATIONS["n1"]), "n2": report})
+    assert directory_replica_eligibility.may_peer_have_diverged("n1", group, make_view(group)) == must_wait
