@@ -322,7 +322,15 @@ class Guard:
                         self.tokens.remove(effect)
                 case lease.GrantIgnored(reason):
                     self.counts[reason] += 1
+                case lease.SplitBrainDetected(group, epoch, loser):
+                    self._add_report(self.crash_log.build_split_brain_report(group, epoch, loser))
         self._fence_revoked_groups(revoked)
+
+    def _add_report(self, report: undelivered_reports.FenceReport) -> None:
+        """Keep a report until the store has it, and notify the agent."""
+        reports = undelivered_reports.append(self.persistent_state.reports, report)
+        self.state.save_best_effort(self.persistent_state.with_reports(reports))
+        self.deps.push({"event": "note"})
 
     def _permit_and_unblock_group(self, permit: lease.Permit) -> bool:
         """Persist the permit and then unblock the group's addresses. Return False if the group cannot be permitted."""

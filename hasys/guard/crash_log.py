@@ -111,6 +111,11 @@ class CrashLog:
         stopped = [self._make_report("FileSystemStopped", _group_epochs(job), text) for text in job.shutdown_messages]
         return [self._make_report("GuardFenced", _group_epochs(job), concat(job.reason, f" ({steps})", hung)), *stopped]
 
+    def build_split_brain_report(self, group: str, epoch: int, loser: str) -> FenceReport:
+        """Return the report that both nodes ran the group, and that ``loser`` stops it."""
+        cause = msg("guard_report.split_brain", "{node} stops it", node=loser)
+        return FenceReport(0, self._wall_clock(), "SplitBrain", group, epoch, cause)
+
     def _reports_of_machine_reset(
         self, previous: Mapping[str, Any], *, reset_by_watchdog: bool
     ) -> Iterable[FenceReport]:

@@ -511,6 +511,13 @@ _REASONS = (
         advice="On that node, run `hasys quarantine list`, export the files that you need, then delete the entry.",
     ),
     EventReason(
+        "WritesDiverged", C, "{resource}: the replica on {node} has diverged: {cause}",
+        meaning="In a cluster of two nodes, this node acknowledged writes alone, and the group now continues with the "
+        "other node's replica. The cause is a split brain or a forced failover. Clients no longer see those writes.",
+        advice="On that node, run `hasys quarantine list`, and merge the data that you need. If no operator forced a "
+        "failover, find out why both nodes served.",
+    ),
+    EventReason(
         "ReplicaModified", W, "{group}: the replica on {node} was modified outside hasys: {cause}",
         meaning="Files of a replicated directory changed while hasys was not running on the node, or hasys cannot "
         "rule that out. The replica is compared in full, and files that differ are quarantined.",
@@ -812,6 +819,14 @@ _REASONS = (
         "group can run on another node.",
         advice="Remove whatever keeps the disk mounted, or reboot the node at a convenient time. Until then the group "
         "cannot return to this node.",
+    ),
+    EventReason(
+        "SplitBrain", C, "{group} ran on both nodes at the same time: {cause}",
+        meaning="Under the policy gateway, the nodes reconnected and both were running the group. Either an operator "
+        "forced a failover, or both nodes reached the router but not each other. One node stops the group, and its "
+        "replicated data goes to the quarantine.",
+        advice="On the node that stopped the group, run `hasys quarantine list`, and merge the data that you need. "
+        "Then check for filters between the nodes, a second router with the same MAC address, or a restored snapshot.",
     ),
     EventReason(
         "NodeFencedItself", W, "{node} fenced itself: {cause}",

@@ -167,6 +167,16 @@ class ReplicaMetadata:
         superseded = self.since and record.generation >= self.since + SUPERSEDE_GENERATION_STEP
         return self.copies if self.copies.generation > record.generation and not superseded else record
 
+    def has_unreported_primary_role(self, node: str, record: CopySet) -> bool:
+        """Return whether this replica, on ``node``, has been the primary since the store's ``record`` was written."""
+        is_unreported = bool(self.since) and self.newest_in_sync_set(record) is self.copies
+        return is_unreported and self.copies.writer == node and not self.joining
+
+    def has_continued_without(self, node: str, other: str) -> bool:
+        """Return whether this replica, on ``node``, was last the primary of a two-node cluster without ``other``."""
+        copies = self.copies
+        return copies.kept and copies.writer == node and other not in copies.members and not self.joining
+
     def is_in_sync(self, node: str, incarnation: str, record: CopySet) -> bool:
         """Return whether the group may start from this replica without consulting another node."""
         return node in self.newest_in_sync_set(record).in_sync_nodes({node: incarnation}) and not self.joining
@@ -188,7 +198,7 @@ class Begin:
     keeps: bool = False
     """Whether the new primary owns the set. See :attr:`CopySet.kept`."""
     won: bool = False
-    """Whether this node won the arbiter disk, which means that the other node has acknowledged nothing on its own."""
+    """Whether this node took over under ``gateway`` or ``arbiter``, so that the other acknowledged nothing alone."""
 
 
 @dataclass(frozen=True, slots=True)

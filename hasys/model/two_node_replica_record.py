@@ -32,7 +32,7 @@ class LocalRecord:
 def take_by_override(record: ReplicaRecord, node: str, *, is_automatic: bool) -> LocalRecord:
     """Return the copy with which ``node`` owns the record without the consent of the previous owner.
 
-    ``is_automatic`` means that the arbiter disk has shown that the previous owner did not continue alone.
+    ``is_automatic`` means that the two-node policy has shown that the previous owner did not continue alone.
     """
     forced = replace(
         record.force_primary(node),
@@ -58,13 +58,40 @@ def does_copy_prevail(local: LocalRecord, stored: ReplicaRecord, node: str, *, i
 
 
 def merge(local: ReplicaRecord, stored: ReplicaRecord, *, prevails: bool) -> ReplicaRecord:
-    """Return the record that the store should hold. It keeps the open request and every allocated timeline number."""
+    """Return the record that the store should hold.
+
+    It keeps the open request, every allocated timeline number and the newest timeline that was given up.
+    """
     return replace(
         local if prevails else stored,
         number=max(local.number, stored.number),
+        given_up=max(local.given_up, stored.given_up),
         requester=stored.requester,
         generation=stored.generation,
     )
+
+
+def has_diverged(local: ReplicaRecord, merged: ReplicaRecord, node: str) -> bool:
+    """Return whether ``node`` was the primary without a standby, and the other node has taken the record from it."""
+    was_alone = local.primary == node and bool(local.line) and not local.partner
+    return was_alone and merged.owner not in ("", node) and merged.can_serve(merged.owner)
+
+
+def give_up_timeline(record: ReplicaRecord, timeline: int) -> ReplicaRecord:
+    """Return a record under which a replica with commits on ``timeline`` that the primary lacks is kept whole.
+
+    A timeline after the primary's needs no entry, because it cannot pass for the source of a synchronous failover.
+    """
+    return record if 0 < record.line < timeline else replace(record, given_up=max(record.given_up, timeline))
+
+
+def skip_timeline_of_other_node(record: ReplicaRecord, node: str) -> ReplicaRecord:
+    """Return the record from which ``node`` allocates a timeline number while there is no leader.
+
+    A takeover uses the next number, and a restarting primary the one after it. In a split brain, one node therefore has
+    the odd numbers and the other the even ones. ``pg_rewind`` could mistake two timelines of one number for the same.
+    """
+    return replace(record, number=record.number + 1) if record.primary == node and record.line else record
 
 
 def answer_request(record: ReplicaRecord, assigned_node: str) -> ReplicaRecord:

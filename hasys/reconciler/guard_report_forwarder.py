@@ -101,12 +101,13 @@ def note_to_event(note: FenceReport, node: str) -> pb.Event:
     """Convert a report from the guard of ``node``, such as one about a fence or a machine reset, to an event."""
     # A newer guard may have more reasons.
     definition = event_catalog.CATALOG.get(note.reason, event_catalog.get_reason("GuardFenced"))
+    subject = Ref("Group", "", note.groups) if note.reason == "SplitBrain" else Ref("Node", "", node)
     event = pb.Event(
         type=definition.severity.value,
         reason=definition.name,
         actor=f"guard/{node}",
         node=node,
-        regarding=Ref("Node", "", node).key(),
+        regarding=subject.key(),
         epoch=note.epoch,
         time=Timestamp(seconds=int(note.time), nanos=int(note.time % 1 * 1e9)),
     )

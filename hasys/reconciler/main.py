@@ -230,7 +230,7 @@ class Agent:
         self.fact_reporter = FactReporter(
             config.name, self.cache, collector, store.exchange_facts, f"{base_cgroup.path.name}/{GROUPS_DIR}"
         )
-        standalone_flag = StandaloneFlag(self.cache, self.guard.set_standalone)
+        self._standalone_flag = standalone_flag = StandaloneFlag(self.cache, self.guard.set_standalone)
 
         def has_tiebreaker() -> bool:
             return policy.mode.policy in TIEBREAKER_POLICIES
@@ -475,6 +475,8 @@ class Agent:
             group = self._groups[name] = GroupReconciler(name, self._context)
         delay = await group.reconcile()
         self.monitors.reconcile(name, group.serving_epoch, group.monitor_suspension)
+        if group.serving_epoch and self.guard.is_connected and self.policy.mode.policy in TIEBREAKER_POLICIES:
+            await self._standalone_flag.reconcile(name, self.guard.session)
         if delay == FORGET:
             del self._groups[name]
         return delay

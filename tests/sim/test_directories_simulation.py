@@ -9,7 +9,7 @@ from stat import S_IFDIR, S_IFREG
 
 import pytest
 
-from hasys.config import TAKEOVER_POLICIES
+from hasys.config import ALONE_ALLOWED, TAKEOVER_POLICIES
 from hasys.directories.protocol.changes import ROOT, Created, Linked
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
 from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, PutObject, ToReceiver
@@ -19,7 +19,13 @@ from hasys.directories.protocol.resync_sender import ResyncSender
 from tests.proofs import proves
 from tests.sim.directories.filesystem import Disk, FakeObjectStore
 from tests.sim.directories.history import Violation
-from tests.sim.directories.mutations import MUTATIONS, SCRIPTED_MUTATIONS, SEEDS, TAKEOVER_MUTATIONS
+from tests.sim.directories.mutations import (
+    MUTATIONS,
+    SCRIPTED_MUTATIONS,
+    SEEDS,
+    TAKEOVER_MUTATIONS,
+    take_over_on_same_timeline,
+)
 from tests.sim.directories.world import World, override_constants, run_simulation
 from tests.sim.seeds import seed_range
 
@@ -89,6 +95,11 @@ def test_replicas_restored_from_same_backup_converge() -> None:
 def test_takeover_without_quorum_loses_nothing_or_backs_it_up(policy: str) -> None:
     confirmed = sum(run_simulation(seed, node_count=2, policy=policy).history.confirmations for seed in seed_range(5))
     assert confirmed > 150
+
+
+def test_writes_are_preserved_when_both_nodes_wrote_on_one_timeline() -> None:
+    with take_over_on_same_timeline():
+        assert not any(_has_violation(seed, ALONE_ALLOWED) for seed in range(11, 15))
 
 
 @pytest.mark.parametrize("rule", TAKEOVER_MUTATIONS)

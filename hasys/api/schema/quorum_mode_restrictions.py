@@ -18,6 +18,11 @@ ETCD_ELECTION_SECONDS = 2.0
 """The time that etcd with its default settings may need to elect a leader. It accepts no writes in the meantime."""
 _ALONE_ALLOWED = "alone-allowed"
 """The two-node policy under which both nodes may serve at once."""
+_DISK_NEEDS_ARBITER = msg(
+    "validation.disk_with_gateway",
+    "policy gateway supports no shared disks or DRBD volumes, because hasys could not quarantine their data after a "
+    "split brain: use a ReplicatedDirectory, policy arbiter or a witness",
+)
 _DATABASE_NEEDS_WITNESS = msg(
     "validation.database_needs_witness",
     "two members cannot record which replica is current while one is unreachable: add a witness, or run "
@@ -52,6 +57,8 @@ def check_two_node_replication(
                 yield Fault(ref_of(obj), "spec.replication", _ONLY_SYNCHRONOUS)
         elif policy == _ALONE_ALLOWED and lacks_consent:
             yield Fault(ref_of(obj), "spec.bothMayWrite", _BOTH_MAY_WRITE_REQUIRED)
+        elif policy == GATEWAY and obj.WhichOneof("kind") in ("shared_disk", "replicated_volume"):
+            yield Fault(ref_of(obj), "kind", _DISK_NEEDS_ARBITER)
 
 
 def _check_group_count(objects: list[pb.Object], view: StateReader) -> Iterator[Fault]:

@@ -410,7 +410,7 @@ class ResourcesService:
             return api_pb2.ChangeCopySetResponse(copies=group.status.directories)
 
         async def write(part: int) -> api_pb2.ChangeCopySetResponse:
-            if self._policy and request.HasField("begin"):
+            if self._policy.mode.policy and request.HasField("begin"):
                 check_peer_has_reported(request, self._get_view())
             mutation, response = plan_in_sync_set_change(request, self._machine, self._policy)
             if mutation is not None:

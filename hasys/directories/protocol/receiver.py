@@ -32,6 +32,8 @@ class Receiver:
         self.stop_reason = ""
         self.on_backup: Callable[[Sequence[str]], None] = lambda _directories: None
         """Called with the backup directories in which a resync has preserved files that only this replica had."""
+        self.on_divergence: Callable[[str], None] = lambda _primary: None
+        """Called with the primary's node before a resync replaces writes that this replica acknowledged alone."""
         self.on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None] = lambda _exclusions: None
         """Called before a primary is accepted, with the exclusions that it has announced. It may call :meth:`stop`."""
         self._on_ended = on_ended

@@ -79,6 +79,7 @@ class SessionOwner(Protocol):
     replica: LocalReplica
     async_receiver: AsyncReceiver | None
     on_backup: Callable[[Sequence[str]], None]
+    on_divergence: Callable[[str], None]
     on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None]
 
     def is_active(self, session: ReceiverSession) -> bool:
@@ -118,6 +119,8 @@ class ReceiverSession:
         self._failure_count = 0
         self._primary_has_all = False
         """Whether the primary has every write that this replica ever acknowledged, so that no backup is needed."""
+        self._diverged_from = ""
+        """The primary's node, if this replica has acknowledged writes without it."""
         self._primary_timeline = ""
         self._primary_exclusions: Mapping[str, tuple[str, ...]] = {}
         self._no_space_error = ""
@@ -365,7 +368,10 @@ class ReceiverSession:
         metadata, log = self._replica.metadata_store.metadata, self._replica.log
         local_names = {checkpoint.name for checkpoint in log.durable_checkpoints()}
         common = next((checkpoint.name for checkpoint in hello.checkpoints if checkpoint.name in local_names), b"")
-        for records in chunk_records(tuple(log.records_since(common)) if common else ()):
+        changes = tuple(log.records_since(common)) if common else ()
+        if (changes or not common) and metadata.has_continued_without(self._replica.node, hello.in_sync_set.writer):
+            self._diverged_from = hello.in_sync_set.writer
+        for records in chunk_records(changes):
             self.send(records)
         self.send(HelloReply(self._replica.incarnation, metadata.line, metadata.joining, common))
 
@@ -373,6 +379,8 @@ class ReceiverSession:
         """Start a resync. The replica is marked as inconsistent before any file changes."""
         metadata_store, log = self._replica.metadata_store, self._replica.log
         preserve_all, timeline = self._decide_if_resync_preserves_all(message)
+        if self._diverged_from:
+            self._owner.on_divergence(self._diverged_from)
         self._resync = ResyncReceiver(self._objects, self._located, preserve_all)
         on_stored = self._pause_until_callback()
         metadata = replace(metadata_store.metadata, joining=True, line=timeline)
@@ -387,6 +395,8 @@ class ReceiverSession:
         Also returns the timeline to store, which makes a resync that follows an interruption decide the same.
         """
         metadata = self._replica.metadata_store.metadata
+        if self._diverged_from and not message.back_up:
+            return True, ""  # both nodes wrote on one timeline, so the log does not prove that a version is outdated
         if not message.full:
             return message.back_up and not self._primary_has_all, metadata.line
         if self._objects.is_empty():

@@ -40,6 +40,7 @@ from hasys.directories.worker.primary_role import PrimaryRole
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
+from hasys.model.replica_divergence import describe_divergence
 
 OPEN_RETRY_SECONDS = 1.0
 """The delay before a replica that could not be opened is tried again."""
@@ -338,6 +339,7 @@ class Worker:
         self._error = ""
         self._receiver = Receiver(opened.replica, self._on_incarnation_ended, opened.incoming_spool())
         self._receiver.on_backup = self._on_resync_backup_created
+        self._receiver.on_divergence = self._report_divergence
         self._receiver.on_primary_exclusions = partial(self._exit_if_exclusions_differ, opened.settings)
         for name, disk in opened.disks.items():
             disk.excluded_file_backup.on_created = partial(self._on_excluded_files_backed_up, name)
@@ -357,6 +359,9 @@ class Worker:
         if error:
             log(f"quarantined files are not in the quarantine index yet: {error}")
             self._loop.call_later(REGISTER_RETRY_SECONDS, self._index_quarantined_backups)
+
+    def _report_divergence(self, primary: str) -> None:
+        self._agent.send(control_protocol.Event("WritesDiverged", describe_divergence(primary)))
 
     def _on_resync_backup_created(self, backups: Sequence[str]) -> None:
         """Report and register the backups in which a resync has preserved files that only this replica had."""

@@ -207,7 +207,7 @@ class ManagedReplica(ReplicaRecordClient):
         is_needed = two_nodes is not None and two_nodes.get_mode().may_have_tokens
         if two_nodes is not None and is_needed and self.keeper is None:
             self.keeper = TwoNodeRecordKeeper(
-                context.node, self._resource, context.cache, context.store, two_nodes, self._is_promoted
+                context.node, self._resource, context.cache, context.store, two_nodes, self._is_promoted, self._on_event
             )
             context.tasks.start_soon(self.keeper.run)
         elif not is_needed and self.keeper is not None:

@@ -1,4 +1,4 @@
-"""Share a group's standalone flag on the arbiter disk among the replicated resources of that group."""
+"""Share a group's standalone flag in the guard among the replicated resources of that group."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from hasys.v1 import objects_pb2 as pb
 
 DIRECTORIES = ""
 """The name under which the replicated directories of a group use the flag. They have one in-sync set together."""
+POLL_SECONDS = 0.02
+"""The interval at which a resource asks whether the flag has taken effect. Writes are blocked in the meantime."""
 
 
 class StandaloneFlag:
@@ -21,6 +23,8 @@ class StandaloneFlag:
         self._cache, self._set_in_guard = cache, set_in_guard
         self._cleared: defaultdict[str, set[str]] = defaultdict(set)
         """For each group, the resources whose other replica is known to be in sync."""
+        self._cleared_in_session: dict[str, int] = {}
+        """The guard session in which :meth:`reconcile` last cleared each group's flag, unless it was set since."""
         self._lock = anyio.Lock()
 
     async def set(self, resource: str, group: str, standalone: bool) -> bool:
@@ -31,11 +35,25 @@ class StandaloneFlag:
         async with self._lock:
             if standalone:
                 self._cleared[group].discard(resource)
+                self._cleared_in_session.pop(group, None)
                 return await self._set_in_guard(group, True)
             self._cleared[group].add(resource)
-            replicated = {
-                name if isinstance(item, pb.PostgreSQL) else DIRECTORIES
-                for name, item in self._cache.resources(group).items()
-                if isinstance(item, pb.PostgreSQL | pb.ReplicatedDirectory)
-            }
-            return not replicated <= self._cleared[group] or await self._set_in_guard(group, False)
+            return self._is_needed(group) or await self._set_in_guard(group, False)
+
+    async def reconcile(self, group: str, guard_session: int) -> None:
+        """Clear the flag of a group that is serving here, if no resource needs it. Raise ``HasysError`` to retry.
+
+        The resource that set the flag may have been deleted, or a restarted guard may have loaded an outdated flag.
+        """
+        async with self._lock:
+            if not self._is_needed(group) and self._cleared_in_session.get(group) != guard_session:
+                await self._set_in_guard(group, False)
+                self._cleared_in_session[group] = guard_session
+
+    def _is_needed(self, group: str) -> bool:
+        replicated = {
+            name if isinstance(item, pb.PostgreSQL) else DIRECTORIES
+            for name, item in self._cache.resources(group).items()
+            if isinstance(item, pb.PostgreSQL | pb.ReplicatedDirectory)
+        }
+        return not replicated <= self._cleared[group]

@@ -19,9 +19,19 @@ from hasys.config.policy_mode import Mode
 from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import Begin, Change, ReplicaRecord, apply_change
 from hasys.model.errors import HasysError, Refused, Unavailable
-from hasys.model.two_node_replica_record import LocalRecord, answer_request, does_copy_prevail, merge, take_by_override
+from hasys.model.replica_divergence import describe_divergence
+from hasys.model.two_node_replica_record import (
+    LocalRecord,
+    answer_request,
+    does_copy_prevail,
+    give_up_timeline,
+    has_diverged,
+    merge,
+    skip_timeline_of_other_node,
+    take_by_override,
+)
 from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.replicas import two_node_record_file
+from hasys.reconciler.replicas import standalone_flag, two_node_record_file
 from hasys.store.record_conversion import replica_record_message, replica_record_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -53,10 +63,10 @@ class TwoNodeContext:
     is_overridden: Callable[[str], bool]
     """Returns whether this node holds a group under a quorum override."""
     is_automatic_takeover: Callable[[str], bool]
-    """Returns whether that override was won on the arbiter disk."""
+    """Returns whether that override was an automatic takeover."""
     request_permit: Callable[[str, int], Awaitable[bool]]
     set_standalone: Callable[[str, str, bool], Awaitable[bool]] | None
-    """:meth:`hasys.reconciler.replicas.standalone_flag.StandaloneFlag.set`, or None without an arbiter disk."""
+    """:meth:`hasys.reconciler.replicas.standalone_flag.StandaloneFlag.set`, or None under other policies."""
     on_change: Callable[[], None]
     """Called when the groups that this node could take over may have changed."""
     get_mode: Callable[[], Mode] = lambda: Mode(SAFE)
@@ -74,11 +84,16 @@ class TwoNodeRecordKeeper:
         store: RecordStoreClient,
         context: TwoNodeContext,
         is_promoted: Callable[[], bool],
+        on_event: Callable[[str, str], None],
     ) -> None:
-        """Load the copy. ``is_promoted`` returns whether the local server is the primary or is becoming it."""
+        """Load the copy.
+
+        ``is_promoted`` returns whether the local server is the primary or is becoming it. ``on_event`` receives the
+        reason and the cause of an event.
+        """
         self._node, self._cache, self._store, self._context = node, cache, store, context
         self._group, self._name, self._uid = database.metadata.group, database.metadata.name, database.metadata.uid
-        self._is_promoted = is_promoted
+        self._is_promoted, self._on_event = is_promoted, on_event
         self._path = two_node_record_file.record_path(context.data_dir, database)
         self._local = two_node_record_file.read(self._path)
         self._file_lock, self._store_lock = anyio.Lock(), anyio.Lock()
@@ -87,7 +102,7 @@ class TwoNodeRecordKeeper:
         self._scope = anyio.CancelScope()
         self._confirmed_at: float | None = None
         """The time of the last request that the other node answered by naming this node as the owner."""
-        self._may_be_standalone = True
+        self._may_be_standalone, self._is_becoming_standalone = True, False
 
     @property
     def record(self) -> ReplicaRecord:
@@ -99,7 +114,7 @@ class TwoNodeRecordKeeper:
 
     @property
     def can_take_over(self) -> bool:
-        """Whether this node's replica has every acknowledged commit, unless the arbiter disk says otherwise."""
+        """Whether this node's replica has every acknowledged commit, unless the other node is standalone."""
         record = self.record
         is_candidate = record.partner == self._node or record.owner == self._node
         return bool(record.system) and is_candidate and record.can_serve(self._node)
@@ -158,35 +173,50 @@ class TwoNodeRecordKeeper:
                 raise Refused(
                     msg("replica_record.not_owner", "the database has been handed over to {node}", node=record.owner)
                 )
+            if isinstance(change, Begin) and not self._context.leader_uptime():
+                record = skip_timeline_of_other_node(record, self._node)
             updated = apply_change(record, change, self._node, epoch, record.generation)
             return replace(local, record=updated, is_pending=True)
 
-        await self._update(change_record)
-        if not isinstance(change, Begin) and not self._local.record.partner:
-            await self._exclude_other_node()
+        if isinstance(change, Begin) or change_record(self._local).record.partner:
+            await self._update(change_record)
+            return self._local.record
+        # The flag comes first, so that a copy without a standby proves that commits may have completed alone.
+        self._may_be_standalone = self._is_becoming_standalone = True
+        try:
+            is_flag_set = await self._set_standalone()
+            await self._update(change_record)
+        finally:
+            self._is_becoming_standalone = False
+        if not is_flag_set:  # The other node must learn of the change from the store.
+            await self.synchronize()
+            # When a second write is acknowledged, the other node's store has applied the first.
+            await self.synchronize(always_write=True)
         return self._local.record
 
-    async def _exclude_other_node(self) -> None:
-        """Return once the other node can no longer take over automatically, so that commits need not wait for it."""
-        self._may_be_standalone = True
+    async def _set_standalone(self) -> bool:
+        """Wait until the other node can no longer take over automatically, so that commits need not wait for it.
+
+        Return False if the guard cannot ensure that, but a leader exists.
+        """
         while self._context.set_standalone is not None:
             try:
                 if await self._context.set_standalone(self._name, self._group, True):
-                    return
-            except Refused:  # The arbiter disk has failed, so the other node must learn of the change from the store.
+                    break
+            except Refused:
                 if self._context.leader_uptime():
-                    await self.synchronize()
-                    # When a second write is acknowledged, the other node's store has applied the first.
-                    await self.synchronize(always_write=True)
-                    return
-            await anyio.sleep(RETRY_SECONDS / 2)
+                    return False
+            await anyio.sleep(standalone_flag.POLL_SECONDS)
+        return True
 
     async def _clear_standalone_if_in_sync(self) -> None:
         local, set_standalone = self._local, self._context.set_standalone
         is_in_sync = not local.is_pending and local.record.owner == self._node and local.record.partner
-        if set_standalone is not None and self._may_be_standalone and is_in_sync:
+        # Before the promotion, the other node may have a newer record that this node has not asked for yet.
+        is_settled = self._is_promoted() and not self._is_becoming_standalone
+        if set_standalone is not None and self._may_be_standalone and is_in_sync and is_settled:
             await set_standalone(self._name, self._group, False)
-            self._may_be_standalone = self._local is not local
+            self._may_be_standalone = self._is_becoming_standalone or self._local is not local
 
     # ------------------------------------------------------------ becoming the owner
     async def acquire(self, epoch: int, on_wait: Callable[[str], None], *, is_running: bool) -> None:
@@ -313,7 +343,12 @@ class TwoNodeRecordKeeper:
         )
         prevails = does_copy_prevail(local, stored, self._node, is_serving=is_serving)
         merged = merge(local.record, stored, prevails=prevails)
-        if local.is_pending and not prevails:  # Drop the changes first, or they would prevail after the next handover.
+        if has_diverged(local.record, merged, self._node):
+            merged = give_up_timeline(merged, local.record.line)
+            local = await self._replace(local, LocalRecord(merged))
+            self._on_event("WritesDiverged", describe_divergence(merged.owner))
+        elif local.is_pending and not prevails:
+            # Drop the changes first, or they would prevail after the next handover.
             local = await self._replace(local, LocalRecord(merged))
         if answers and merged.requester not in ("", self._node):
             merged = answer_request(merged, assignment.node)

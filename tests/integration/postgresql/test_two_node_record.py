@@ -69,22 +69,25 @@ class Agent:
         self.reboot()
 
     def reboot(self) -> None:
-        self.is_overridden = self.is_promoted = self.is_standalone = False
+        self.is_overridden = self.is_automatic = self.is_promoted = self.is_standalone = False
+        self.can_exclude_peer = True
+        self.events: list[str] = []
         self.waits: list[str] = []
         context = TwoNodeContext(
-            self.directory, lambda: 1e-9 * self.store.has_leader, lambda _: self.is_overridden, lambda _: False,
-            self._request_permit, self._set_standalone, lambda: None,
+            self.directory, lambda: 1e-9 * self.store.has_leader, lambda _: self.is_overridden,
+            lambda _: self.is_automatic, self._request_permit, self._set_standalone, lambda: None,
         )  # fmt: skip
         self.keeper = TwoNodeRecordKeeper(
-            self.name, DATABASE, self.store.cache, self.store, context, lambda: self.is_promoted
-        )
+            self.name, DATABASE, self.store.cache, self.store, context, lambda: self.is_promoted,
+            lambda reason, _: self.events.append(reason),
+        )  # fmt: skip
 
     async def _request_permit(self, group: str, epoch: int) -> bool:
         return True
 
     async def _set_standalone(self, resource: str, group: str, standalone: bool) -> bool:
         self.is_standalone = standalone
-        return True
+        return self.can_exclude_peer
 
     async def promote(self, epoch: int) -> None:
         with anyio.fail_after(10):
@@ -180,6 +183,70 @@ async def test_serving_node_prevails_after_a_split_brain(agents: tuple[Agent, Ag
     assert (n1.store.record.primary, n1.store.record.owner, n1.store.record.number) == ("n1", "n1", abandoned)
 
 
+async def take_over(agent: Agent) -> None:
+    agent.store.has_leader, agent.is_overridden, agent.is_automatic = False, True, True
+    await agent.promote(2)
+
+
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+@pytest.mark.parametrize("rebooted", [0, 1])
+async def test_loser_of_a_split_brain_reports_it_and_keeps_its_database(
+    agents: tuple[Agent, Agent], order: tuple[int, int], rebooted: int
+) -> None:
+    n1, n2 = agents
+    await take_over(n2)
+    await n1.keeper.apply(Pair("", 0), 1)
+    loser, winner = agents[rebooted], agents[1 - rebooted]
+    timeline = loser.keeper.record.line
+    loser.reboot()
+    n1.store.assign(winner.name)
+    n1.store.has_leader = True
+    for index in order * 3:
+        await agents[index].keeper.synchronize()
+    record = loser.keeper.record
+    assert (record.primary, loser.events, winner.events) == (winner.name, ["WritesDiverged"], [])
+    assert timeline == record.given_up or timeline > record.line
+
+
+async def test_primary_that_was_waiting_for_the_flag_has_not_diverged(agents: tuple[Agent, Agent]) -> None:
+    n1, n2 = agents
+    n1.store.has_leader = n1.can_exclude_peer = False
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(n1.keeper.apply, Pair("", 0), 1)
+        await take_over(n2)
+        tasks.cancel_scope.cancel()
+    n1.reboot()
+    n1.store.has_leader = True
+    for agent in (n2, n1):
+        await agent.keeper.synchronize()
+    assert (n1.keeper.record.primary, n1.keeper.record.given_up, n1.events) == ("n2", 0, [])
+
+
+async def test_both_sides_of_a_split_brain_use_different_timelines(agents: tuple[Agent, Agent]) -> None:
+    n1, n2 = agents
+    await take_over(n2)
+    timelines = [n2.keeper.record.line]
+    for agent in (n1, n1, n2, n1, n2):
+        await agent.promote(2)
+        timelines.append(agent.keeper.record.line)
+    assert len(set(timelines)) == len(timelines)
+
+
+async def test_flag_is_not_cleared_before_the_promotion(agents: tuple[Agent, Agent]) -> None:
+    n1, _ = agents
+    n1.reboot()
+    n1.is_standalone = True
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(n1.keeper.run)
+        await anyio.wait_all_tasks_blocked()
+        assert n1.is_standalone
+        n1.is_promoted = True
+        n1.keeper.wake()
+        await anyio.wait_all_tasks_blocked()
+        assert not n1.is_standalone
+        tasks.cancel_scope.cancel()
+
+
 async def test_handover_with_a_lost_response_does_not_undo_the_next_owners_changes(agents: tuple[Agent, Agent]) -> None:
     n1, n2 = agents
     store, epoch = n1.store, n1.store.assign("n2")
@@ -245,3 +312,20 @@ async def test_record_that_the_leader_took_from_the_primary_is_not_overwritten(a
     stored.owner, stored.partner, stored.generation = "", "", stored.generation + 2
     await primary.keeper.synchronize()
     assert (primary.store.record.partner, primary.keeper.record.partner) == ("", "")
+
+
+async def test_standalone_flag_is_cleared_when_its_resource_is_deleted_and_in_each_new_guard() -> None:
+    cache, calls = Store().cache, []
+
+    async def set_in_guard(group: str, standalone: bool) -> bool:
+        calls.append(standalone)
+        return True
+
+    flag = StandaloneFlag(cache, set_in_guard)
+    await flag.set("server", "db", True)
+    await flag.reconcile("db", 1)
+    assert calls == [True]
+    cache.apply(WatchBatch([(pb.Object(postgresql=DATABASE), True)], True))
+    for session in (1, 1, 2):
+        await flag.reconcile("db", session)
+    assert calls == [True, False, False]

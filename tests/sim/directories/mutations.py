@@ -196,21 +196,28 @@ def _allow_inconsistent_primary() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def _keep_diverged_replica_on_timeline() -> Iterator[None]:
+    with take_over_on_same_timeline(), patch.object(ReplicaMetadata, "has_continued_without", return_value=False):
+        yield
+
+
+take_over_on_same_timeline = _patcher(in_sync_set, "_apply_become_primary", _begin_on_same_timeline)
+"""Makes ``alone-allowed`` behave as ``gateway`` does when its assumption is violated."""
+
 TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
     "a standalone node marks the arbiter disk first": (ARBITER, 23, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
     "a dropped replica is notified first": (ALONE_ALLOWED, 20, _patcher(FakeAgent, "settle", _skip_settle)),
-    "a takeover starts a new timeline": (
-        ALONE_ALLOWED, 11, _patcher(in_sync_set, "_apply_become_primary", _begin_on_same_timeline),
-    ),
+    "a node that wrote alone leaves the timeline": (ALONE_ALLOWED, 11, _keep_diverged_replica_on_timeline),
     "the report of the node that has the group prevails": (
         ALONE_ALLOWED, 0, _patcher(in_sync_set, "_apply_reported_set", _accept_report_from_any_node),
     ),
     "a standalone decision expires when the stored record advances": (
         ALONE_ALLOWED, 20, _patcher(ReplicaMetadata, "newest_in_sync_set", _always_prefer_newer_generation),
     ),
-    "an inconsistent replica never becomes the primary": (ALONE_ALLOWED, 5, _allow_inconsistent_primary),
+    "an inconsistent replica never becomes the primary": (ALONE_ALLOWED, 26, _allow_inconsistent_primary),
     "only a complete replica overwrites another": (
-        ALONE_ALLOWED, 11, _patcher(receiver_session, "_primary_has_all_writes", lambda *_: True),
+        ALONE_ALLOWED, 18, _patcher(receiver_session, "_primary_has_all_writes", lambda *_: True),
     ),
 }  # fmt: skip
 """Mutations for two nodes that may each continue without quorum, with the policy and a seed that detects each."""

@@ -579,3 +579,12 @@ def test_gateway_policy_refuses_more_groups_than_a_heartbeat_holds() -> None:
     assert not [*check_two_node_replication([group("new")], two_nodes.machine, "arbiter")]
     (fault,) = check_two_node_replication([group("new")], two_nodes.machine, "gateway")
     assert "at most 150 groups" in str(fault)
+
+
+@pytest.mark.parametrize("kind", ["shared_disk", "replicated_volume"])
+def test_disks_are_refused_under_gateway_policy(kind: str) -> None:
+    two_nodes, resource = CommandLog(), pb.Object(**{kind: {"metadata": {"name": "disk", "group": "web"}}})
+    two_nodes.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
+    assert not [*check_two_node_replication([resource], two_nodes.machine, "arbiter")]
+    (fault,) = check_two_node_replication([resource, directory(), database()], two_nodes.machine, "gateway")
+    assert "use a ReplicatedDirectory" in str(fault)

@@ -11,11 +11,14 @@ from typing import Any
 import pytest
 
 from hasys.guard import crash_log, worker_thread
+from hasys.guard.client import parse_fence_reports
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
+from hasys.lease.holder_actions import SplitBrainDetected
+from hasys.reconciler.guard_report_forwarder import note_to_event
 from tests.proofs import proves
 from tests.support.guard.fakes import FakeFileWriter, GuardHarness
 from tests.support.messages import ends_with_message, english, has_message
@@ -67,6 +70,16 @@ def test_power_loss_while_holding_group_is_reported_after_boot() -> None:
         )
     ]
     assert disk.content["held"] == {}
+
+
+def test_split_brain_is_a_critical_event_of_the_group_even_after_a_power_loss() -> None:
+    disk = FakeFileWriter()
+    harness = boot_guard(disk)
+    harness.guard.apply([SplitBrainDetected("web", 5, "n2")])
+    assert {"event": "note"} in harness.pushed
+    (report,) = parse_fence_reports({"notes": boot_guard(disk, "second").reports(FenceReport)})
+    event = note_to_event(report, "n1")
+    assert (event.reason, event.type, event.regarding.name) == ("SplitBrain", "Critical", "web")
 
 
 def test_nothing_is_reported_when_machine_went_down_holding_nothing() -> None:

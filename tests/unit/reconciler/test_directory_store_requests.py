@@ -122,6 +122,44 @@ async def test_store_gets_second_write_to_inform_peer_when_arbiter_fails(tmp_pat
     assert harness.requests[1].settle.above == 10 + SUPERSEDE_GENERATION_STEP
 
 
+async def test_flag_is_cleared_only_by_a_set_that_is_newer_than_the_drop(tmp_path):
+    async with anyio.create_task_group() as tasks:
+        harness, before = takeover_harness(tmp_path), State(Role.WRITING, "a", copies=DELEGATED_SET)
+        harness.context.tasks, harness.has_leader = tasks, False
+        await harness.handler.handle(control_protocol.StoreRequest(1, Drop(("n2",)), 9), before, 4)
+        harness.handler.reconcile(before)  # The worker has yet to apply the change.
+        await anyio.wait_all_tasks_blocked()
+        assert harness.arbiter_writes == [True]
+        harness.handler.reconcile(State(Role.WRITING, "a", copies=replace(DELEGATED_SET, generation=75)))
+    assert harness.arbiter_writes == [True, False]
+
+
+async def test_outdated_set_of_a_starting_worker_does_not_clear_the_flag(tmp_path):
+    async with anyio.create_task_group() as tasks:
+        harness = takeover_harness(tmp_path)
+        harness.context.tasks = tasks
+        handler = StoreRequestHandler(harness.context, "shop", list, lambda state: True)
+        handler.reconcile(State(Role.BEGINNING, "a", copies=DELEGATED_SET))
+    assert harness.arbiter_writes == []
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+async def test_primary_that_begins_without_the_other_replica_sets_the_flag(tmp_path, has_leader):
+    harness = takeover_harness(tmp_path)
+    harness.has_leader = has_leader
+    await harness.handler.handle(control_protocol.StoreRequest(1, Begin("a", "new"), 10), None, 4)
+    assert harness.arbiter_writes == [True]
+
+
+@pytest.mark.parametrize(("stored_generation", "may_start"), [(9, True), (9 + SUPERSEDE_GENERATION_STEP, False)])
+async def test_node_that_took_over_may_start_again_after_a_reboot(tmp_path, stored_generation, may_start):
+    harness = HandlerHarness(tmp_path)
+    harness.record = replace(DELEGATED_SET, writer="n2", generation=stored_generation)
+    metadata = ReplicaMetadata("d", CopySet({"n1": "a"}, "n1", 5, 73, 137, "line", kept=True), "line", since=9)
+    harness.handler.reconcile(State(Role.RECEIVING, "rebooted", metadata))
+    assert harness.handler.is_in_sync == may_start
+
+
 @pytest.mark.parametrize(("permitted", "waits"), [("", True), ("n2", False)])
 async def test_rebooted_replica_waits_briefly_for_leader_to_choose_one(tmp_path, permitted, waits):
     harness = HandlerHarness(tmp_path)

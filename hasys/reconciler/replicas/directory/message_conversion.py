@@ -95,8 +95,8 @@ class DirectoryContext:
     outputs: OutputFiles
     is_overridden: Callable[[str], bool]
     """Returns whether this node holds a group without quorum, under a quorum override."""
-    has_won_arbiter: Callable[[str], bool]
-    """Returns whether that override was won on the arbiter disk of a two-node cluster."""
+    has_won_takeover: Callable[[str], bool]
+    """Returns whether that override is an automatic takeover under the policy ``gateway`` or ``arbiter``."""
     leader_uptime: Callable[[], float]
     """Returns the number of seconds for which there has been a leader, or 0 if there is none."""
     set_standalone: Callable[[str, bool], Awaitable[bool]]

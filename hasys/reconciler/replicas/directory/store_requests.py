@@ -32,6 +32,7 @@ from hasys.model.in_sync_set import (
     resolve_divergence,
 )
 from hasys.reconciler.fence_plan_builder import ref_of
+from hasys.reconciler.replicas import standalone_flag
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.store.record_conversion import in_sync_set_of, replica_metadata_of
@@ -75,7 +76,9 @@ class StoreRequestHandler:
         self._first_refusal = -1, 0.0
         """The epoch, and the time at which the store first refused this node's rebooted replica in it."""
         self._may_be_standalone = context.local.can_take_over
-        """Whether the arbiter disk may still record that this node continues without the other replica."""
+        """Whether the guard may still have the flag that this node continues without the other replica."""
+        self._standalone_generation = 0
+        """The generation of the in-sync set at which the flag was last set. Only a later set may clear it."""
         self._open_requests = 0
         self._decided_alone_from = -1
         """The generation of the set that the worker was last told to change alone, until it shows the result."""
@@ -106,7 +109,7 @@ class StoreRequestHandler:
     ) -> control_protocol.StoreReply:
         context, change = self._context, query.change
         previous = state.copies if state is not None else None
-        if not await self._set_standalone_if_needed(change, previous) or (
+        if (self._leaves_peer_behind(change, previous) and not await self._set_standalone(query.generation)) or (
             isinstance(change, Begin) and await self._may_peer_have_diverged()
         ):
             return control_protocol.StoreReply(query.number)
@@ -124,6 +127,8 @@ class StoreRequestHandler:
                 and (reply := self._check_ownership(query, previous))
             ):
                 return reply
+            if isinstance(change, Begin) and not await self._set_standalone_if_alone(self._newest_set(state)):
+                return control_protocol.StoreReply(query.number)
             self._may_have_local_changes = True
             if not isinstance(change, Add | Report):
                 self._decided_alone_from = query.generation
@@ -138,7 +143,11 @@ class StoreRequestHandler:
             if context.local.can_take_over and isinstance(change, Drop | Report) and not response.refused:
                 response = await self._send_barrier_write(in_sync_set_of(response.copies), epoch)
         except HasysError as e:
-            log.info("%s: cannot change the in-sync set: %s", self._group, e)
+            if isinstance(e, Refused) and isinstance(change, Begin):  # The leader awaits the other node's report.
+                self.wait_reason = str(e)
+                await anyio.sleep(RETRY_SECONDS)
+            else:
+                log.info("%s: cannot change the in-sync set: %s", self._group, e)
             return control_protocol.StoreReply(query.number)
         answer = control_protocol.StoreReply(
             query.number, in_sync_set_of(response.copies), get_prose(response, "refused")
@@ -148,6 +157,8 @@ class StoreRequestHandler:
         if isinstance(change, Begin | Report) and not response.refused:
             self._may_have_local_changes = False
             await to_thread.run_sync(self._remove_give_back_marker)
+            if isinstance(change, Begin) and not await self._set_standalone_if_alone(in_sync_set_of(response.copies)):
+                return control_protocol.StoreReply(query.number)
         self._record_membership_events(previous, answer, state)
         return answer
 
@@ -185,22 +196,32 @@ class StoreRequestHandler:
         return state.notes is None or state.notes.newest_in_sync_set(record) is record
 
     # ------------------------------------------------------------ two nodes that may each continue without the other
-    async def _set_standalone_if_needed(self, change: Change, previous: CopySet | None) -> bool:
-        """Record on the arbiter disk that a change leaves the other replica behind. Return whether to proceed.
+    def _leaves_peer_behind(self, change: Change, previous: CopySet | None) -> bool:
+        """Return whether writes may be acknowledged without the other replica once the change is applied."""
+        is_alone = previous is not None and len(previous.members) == 1
+        voids_add = isinstance(change, Settle) and is_alone and not self._context.has_leader()
+        return isinstance(change, Drop) or voids_add
 
-        The record must be written before any write is acknowledged, because it prevents the other node from taking
-        over. If the arbiter disk is unavailable, the other node has to learn about the change from the store.
+    def _newest_set(self, state: State | None) -> CopySet:
+        """Return the newest in-sync set that the object cache or the replica's metadata has."""
+        record = self._cached_record()
+        return record if state is None or state.notes is None else state.notes.newest_in_sync_set(record)
+
+    async def _set_standalone_if_alone(self, in_sync_set: CopySet) -> bool:
+        """Set the flag if a primary begins with a set that lacks the other replica. Return whether to proceed."""
+        is_alone = in_sync_set.members.keys() == {self._context.local.node}
+        return not is_alone or await self._set_standalone(in_sync_set.generation)
+
+    async def _set_standalone(self, generation: int) -> bool:
+        """Set the standalone flag, which keeps the other node from taking over, and return whether to proceed.
+
+        No write may be acknowledged alone before the flag has taken effect. If the guard cannot publish the flag, the
+        other node has to learn about the change from the store. ``generation`` is that of the present in-sync set.
         """
         context = self._context
-        is_uncertain = (
-            isinstance(change, Settle)
-            and previous is not None
-            and len(previous.members) == 1
-            and not context.has_leader()
-        )
-        if not context.local.can_take_over or not (isinstance(change, Drop) or is_uncertain):
+        if not context.local.can_take_over:
             return True
-        self._may_be_standalone = True
+        self._may_be_standalone, self._standalone_generation = True, generation
         with anyio.move_on_after(message_conversion.STORE_TIMEOUT_SECONDS):
             while True:
                 try:
@@ -211,7 +232,7 @@ class StoreRequestHandler:
                     return context.has_leader()
                 except HasysError as e:
                     log.info("%s: %s", self._group, e)
-                await anyio.sleep(RETRY_SECONDS / 2)
+                await anyio.sleep(standalone_flag.POLL_SECONDS)
         return False
 
     async def _send_barrier_write(self, in_sync_set: CopySet, epoch: int) -> api_pb2.ChangeCopySetResponse:
@@ -312,7 +333,7 @@ class StoreRequestHandler:
         """
         if state is None:  # The next state includes the effect of every reply that the worker has received.
             self._decided_alone_from = -1
-        if self._may_be_standalone and state is not None and state.copies is not None and len(state.copies.members) > 1:
+        if self._may_be_standalone and self._is_peer_back_in_sync(state):
             self._may_be_standalone = False
             self._context.tasks.start_soon(self._record_peer_in_sync)
         if state is not None:
@@ -321,9 +342,22 @@ class StoreRequestHandler:
             self._is_giving_back = True
             self._context.tasks.start_soon(self._give_back_in_sync_set, state)
 
+    def _is_peer_back_in_sync(self, state: State | None) -> bool:
+        """Return whether the primary's set has the other replica, and is newer than the last request to drop it.
+
+        Until a worker has become the primary, it reports the store's set, which may be outdated.
+        """
+        if state is None or state.role != Role.WRITING or state.copies is None:
+            return False
+        return len(state.copies.members) > 1 and state.copies.generation > self._standalone_generation
+
     def _update_local_in_sync_flag(self, state: State) -> None:
         record, node = self._cached_record(), self._context.local.node
-        is_in_sync = state.notes is not None and state.notes.is_in_sync(node, state.life, record)
+        metadata = state.notes
+        # A node that took over must be able to start the group again after a reboot, which ends its incarnation.
+        is_in_sync = metadata is not None and (
+            metadata.is_in_sync(node, state.life, record) or metadata.has_unreported_primary_role(node, record)
+        )
         if is_in_sync != self.is_in_sync:
             self.is_in_sync = is_in_sync
             self._context.on_sync_change()

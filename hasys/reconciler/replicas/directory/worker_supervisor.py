@@ -53,7 +53,7 @@ ABANDON_SECONDS = 1.0
 """The time after which a killed worker that is still blocked on its disk is abandoned."""
 STOP_TIMEOUT_SECONDS = 60.0
 """The time that a worker has to bring the other replicas up to date after the unmount."""
-_REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ReplicaModified"})
+_REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ReplicaModified", "WritesDiverged"})
 """The worker events that are recorded as cluster events."""
 PROBE_AFTER_SECONDS = 5.0
 """The time without a message after which the worker is probed."""
@@ -86,11 +86,11 @@ class LivenessProbe:
         The probe consists of the worker's current settings, to which the worker responds with its state.
         """
         now = anyio.current_time()
+        waited = 0.0 if self._probed_at is None else now - self._probed_at
         if self._probed_at is None:
             self._probed_at = now
             with suppress(WorkerGone):
                 await connection.send(settings)
-        waited = now - self._probed_at
         return (
             msg(
                 "agent_directory.disk_unresponsive",
@@ -449,11 +449,11 @@ class WorkerSupervisor:
         elif state.role == Role.RECEIVING:
             group = self._context.cache.groups.get(self.group)
             record = in_sync_set_of(group.status.directories) if group is not None else CopySet()
-            context, has_won = self._context, self._context.has_won_arbiter(self.group)
-            is_overridden, lost_nodes = (
-                context.is_overridden(self.group) and not has_won,
-                message_conversion.find_lost_nodes(context.cache, context.local.node),
-            )
+            context, has_won = self._context, self._context.has_won_takeover(self.group)
+            is_overridden = context.is_overridden(self.group) and not has_won
+            lost_nodes = message_conversion.find_lost_nodes(context.cache, context.local.node)
+            if has_won:  # There is no leader that could have marked the other node as lost.
+                lost_nodes = tuple(context.cache.nodes.keys() - {context.local.node})
             order = control_protocol.Promote(
                 record, self._epoch, is_overridden, lost_nodes, context.local.is_two_node, has_won
             )

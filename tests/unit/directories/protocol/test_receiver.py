@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
+import pytest
+
 from hasys.directories.protocol.changes import ROOT, Created, Removed
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, LocalReplica
 from hasys.directories.protocol.messages import (
@@ -99,6 +101,19 @@ def test_replica_is_marked_inconsistent_before_resync_changes_anything() -> None
     pending.pop(0)()
     assert metadata_dir.durable.metadata.joining
     assert [entry.name for entry in objects.entries(ROOT)] == [b"f"]
+
+
+@pytest.mark.parametrize(("members", "has_diverged"), [({"n2": "b"}, True), ({"n1": "a", "n2": "b"}, False)])
+def test_former_primary_that_wrote_alone_leaves_the_timeline(members: dict[str, str], has_diverged: bool) -> None:
+    receiver, link, metadata_dir = _receiver(lambda seconds, callback: callback())
+    reported: list[str] = []
+    receiver.on_divergence = reported.append
+    former = ReplicaMetadata("shop", CopySet(members, "n2", 1, 2, 4, "line", kept=True), "line")
+    receiver.replica.metadata_store.write(former, lambda: None)
+    receiver.on_message(link, 0, Hello("shop", COPY_SET, ()))
+    receiver.on_message(link, 0, StartResync(full=False, back_up=False))
+    assert reported == ["n1"] * has_diverged
+    assert metadata_dir.durable.metadata.line == ("" if has_diverged else "line")
 
 
 def test_resync_does_not_finish_until_primary_has_seen_all_failures() -> None:
