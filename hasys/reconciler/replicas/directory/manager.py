@@ -78,6 +78,8 @@ class DirectoryReplicaManager:
 
         This is always true for a group without replicated directories.
         """
+        if self._context.cache.stale and group not in self._workers:
+            self.reconcile_standby(group)  # After a boot without a store, only the worker knows of an earlier takeover.
         return not self._has_directories(group) or (group in self._workers and self._workers[group].is_in_sync)
 
     def on_policy_change(self) -> None:
