@@ -1,7 +1,5 @@
 """Follow the guide to the two-node policy ``gateway``."""
 
-import re
-
 import pytest
 
 from tests.e2e.manual.prose import read_block, run_inline
@@ -20,14 +18,14 @@ def test_gateway_policy(servers: Servers, page: Reader) -> None:
     assert "returned 8 of 8 echoes" in page.run_through("hasys init", answers="y\ny")
     assert "returned 8 of 8 echoes" in page.run_through("hasys join")
     assert "policy gateway assumes" in page.run_through("hasys status")
-    assert re.search("ok +router", page.run_rest())
+    assert "192.0.2.254" in page.run_rest()
     servers.follow("tutorial/first-cluster.md", "Start a web server")
     servers.wait_redundant("web")
     run_inline(page, "n2# hasys what-if", "policy gateway assumes")
 
     servers.write("n1", "/root/echoes.nft", read_block("guides/gateway.md", "table ip echoes"))
     servers["n1"].run("nft -f /root/echoes.nft")
-    assert re.search("ok +router", run_inline(page, "n1# hasys doctor", "router"))
+    run_inline(page, "n1# hasys doctor", "192.0.2.254")
 
     servers["n1"].power_off()
     servers.wait_page(WEB, "Hello from n2")
