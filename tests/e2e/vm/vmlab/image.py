@@ -29,6 +29,7 @@ MODULES = (
     "arch/x86/crypto", "crypto", "drivers/block", "drivers/char", "drivers/md", "drivers/net", "drivers/virtio",
     "drivers/watchdog", "fs/9p", "fs/ext4", "fs/fscache", "fs/fuse", "fs/jbd2", "fs/lockd", "fs/mbcache.ko", "fs/netfs",
     "fs/nfs", "fs/nfs_common", "fs/nfsd", "fs/nls", "fs/overlayfs", "fs/xfs", "lib", "net",
+    "fs/autofs", "fs/smb",
 )  # fmt: skip
 """The parts of the kernel's module tree that guests get."""
 BOOT_MODULES = (
