@@ -12,7 +12,7 @@ import pytest
 from hasys.lab.machine import Machine
 from tests.support.lab.arbiter_disk import shared_disk
 from tests.support.lab.environment import pause
-from tests.support.lab.peer_replacement import SHOP_ADDRESS, Pair, peer_of, running_pair
+from tests.support.lab.peer_replacement import DATABASE_ADDRESS, SHOP_ADDRESS, Pair, peer_of, running_pair
 from tests.support.lab.router import ROUTER, Router
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
@@ -181,3 +181,24 @@ def test_survivor_that_runs_nothing_must_accept_the_loss_and_stays_the_source() 
         pair.lose("n2")
         assert rows <= set(map(int, pair.writer.ask("select n from t").split()))
         assert entries <= set(map(int, (pair.machines["n1"].disk / "srv" / "journal").read_text().split()))
+
+
+def test_new_machine_takes_nothing_over_before_it_is_in_sync() -> None:
+    with running_pair("gateway", "--router", ROUTER, "--yes", before_start=lambda c: Router(c.lab)) as pair:
+        pair.lose("n1")
+        machine = pair.add_machine("new", 3)
+        rules = "chain in { type filter hook input priority 0; tcp dport 7413 drop; tcp sport 5432 drop; }"
+        machine.run("nft", "-f", "-", feed=f"table inet no_replication {{\n{rules}\n}}\n")
+        _, token = pair.start_replacement("n1", 3)
+        pair.join(machine, "n1", token)
+        pair.wait(lambda: [node["state"] for node in pair.status("n2").get("nodes", ())] == ["Ready"] * 2, "n1 to join")
+        pause(ISOLATION_SECONDS)
+        watch = pair.lab.watch([SHOP_ADDRESS, DATABASE_ADDRESS], [machine.name])
+        pair.lab.power_off("n2")
+        pause(ISOLATION_SECONDS)
+        assert not any(group.get("active") == "n1" for group in pair.status("n1")["groups"])
+        assert not any(question.received for question in watch.questions())
+        machine.run("nft", "delete", "table", "inet", "no_replication")
+        pair.power_on("n2")
+        pair.wait_in_sync("n2")
+        pair.assert_nothing_lost("n1")
