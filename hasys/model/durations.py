@@ -1,4 +1,4 @@
-"""Parse the durations of manifests and options. This module does not import protobuf, so offline commands can use it."""
+"""Parse the durations of manifests and options. Offline commands use this module, so it imports no protobuf."""
 
 from __future__ import annotations
 
