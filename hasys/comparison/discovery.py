@@ -80,6 +80,9 @@ class Discovery:
         self._requirements = requirements
         self._visited: set[tuple[str, str]] = set()
         self._created_at_start: list[str] = []
+        self._shared_keys = {
+            f"file:{path}" for pattern in requirements.shared_configuration for path in self._machine.expand(pattern)
+        }
 
     def add_requirements(self) -> None:
         """Add everything that follows from the specs of the group's resources."""
@@ -141,7 +144,7 @@ class Discovery:
 
     def _add(self, key: str, *, is_required: bool = True) -> None:
         if (key in self.keys or len(self.keys) < MAX_KEYS) and key.isprintable():
-            self.keys[key] = self.keys.get(key, False) or is_required
+            self.keys[key] = self.keys.get(key, False) or (is_required and key not in self._shared_keys)
 
     def _is_first_visit(self, purpose: str, name: str) -> bool:
         is_first = (purpose, name) not in self._visited

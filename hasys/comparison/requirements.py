@@ -37,6 +37,8 @@ class Requirements:
     """The absolute paths of further service programs. Those that do not exist are ignored."""
     configuration: tuple[str, ...] = ()
     """Configuration files and directories, which may contain wildcards. Those that do not exist are ignored."""
+    shared_configuration: tuple[str, ...] = ()
+    """The files in ``configuration`` whose latest valid version every node has. No difference in them is breaking."""
     packages: tuple[str, ...] = ()
     """Further packages whose version matters. Those that are not installed are ignored."""
     users: tuple[str, ...] = ()

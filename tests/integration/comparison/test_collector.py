@@ -19,6 +19,8 @@ from hasys.comparison.libraries import find_libraries
 from hasys.comparison.machine import Account, Accounts, Machine
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model.difference_rules import NodeFact, assess
+from hasys.resources.postgresql.kind_registration import POSTGRESQL
+from hasys.v1 import objects_pb2 as pb
 
 UNIT = "[Service]\nUser=app\nEnvironmentFile=-/etc/default/app\nExecStart=/usr/sbin/appd\nLimitNOFILE=1024\n"
 CONFIG = "port = 80\ninclude /etc/app/conf.d/*.conf\nlog = /var/log/app/app.log\ncertificate = /etc/ssl/app.crt\n"
@@ -304,3 +306,28 @@ def test_libraries_of_a_real_program_are_resolved(tmp_path: Path) -> None:
     libraries = find_libraries(here, os.path.realpath(sys.executable))
     assert (any("/libc." in path for path in libraries.found), libraries.missing) == (True, ())
     assert "libc.so.6" in find_libraries(empty, "/program").missing
+
+
+@pytest.mark.parametrize(
+    ("standby", "is_breaking"),
+    [
+        ({"shared": True, "revision": "a"}, False),
+        ({"shared": True, "revision": "older"}, True),
+        ({"shared": True, "revision": "a", "error": "the disk is full"}, True),
+        ({}, True),
+    ],
+)
+def test_edit_that_the_primary_has_not_shared_does_not_break_a_current_standby(
+    n1: Node, n2: Node, standby: dict[str, object], is_breaking: bool
+) -> None:
+    primary = {"shared": True, "revision": "a", "error": "pg_hba.conf has an invalid line"}
+    copies = {
+        "n1": {"state": "Primary", "postgresql": {"config": primary}},
+        "n2": {"state": "InStep", "postgresql": {"config": standby}},
+    }
+    database = pb.PostgreSQL(spec={"cluster": "15/main", "shared_config": True}, status={"copies": copies})
+    path = "/etc/postgresql/15/main/pg_hba.conf"
+    n1.write(path, "local all all peer\nnonsense\n")
+    n2.write(path, "local all all peer\n")
+    message = compare(n1, n2, POSTGRESQL.requirements(database))[f"file:{path}"]
+    assert message.startswith("notable") != is_breaking
