@@ -286,7 +286,7 @@ class StatusBuilder:
                 if obj.HasField("postgresql"):
                     result.resources[-1].database.CopyFrom(database_status.database_view(group, obj.postgresql, view))
                 if view is not None and obj.HasField("postgresql"):
-                    _add_database_replicas(result.resources[-1], obj.postgresql.status.copies, view)
+                    _add_database_replicas(result.resources[-1])
                 if obj.HasField("replicated_directory"):
                     _add_directory_replicas(result.resources[-1], group, obj.replicated_directory, view)
             elif obj.HasField("monitor"):
@@ -448,17 +448,11 @@ def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceV
     return result
 
 
-def _add_database_replicas(result: api.ResourceView, replicas: Mapping[str, pb.CopyStatus], view: ClusterView) -> None:
+def _add_database_replicas(result: api.ResourceView) -> None:
     """Append the messages of the database replicas on reachable nodes, except for the node that serves."""
-    for node, replica in sorted(replicas.items()):
-        node_view = view.nodes.get(node)
-        if (
-            replica.message
-            and node != result.node
-            and node_view is not None
-            and not condition_of(node_view, view).is_lost
-        ):
-            _append_message(result, concat(node, ": ", get_prose(replica, "message")))
+    for replica in result.database.replicas:
+        if replica.message and replica.node != result.node:
+            _append_message(result, concat(replica.node, ": ", get_prose(replica, "message")))
     for reachable in result.database.replicas:
         if reachable.details.backup.warning:
             _append_message(result, concat(reachable.node, ": ", get_prose(reachable.details.backup, "warning")))

@@ -39,7 +39,9 @@ def database_view(group: pb.Group, database: pb.PostgreSQL, view: ClusterView | 
                 and group.metadata.name in view.groups
                 and not database_eligibility.find_obstacle(node, view.groups[group.metadata.name], view)
             )
-            set_prose(replica, message=get_prose(report, "message"))
+            # A standby cannot know that its primary was stopped on purpose, and reports that it does not respond.
+            if not (group.status.assignment.stopped and report.state in ("InStep", "Following")):
+                set_prose(replica, message=get_prose(report, "message"))
             replica.details.CopyFrom(report.postgresql)
         if node in primary.postgresql.standbys:
             replica.lag.CopyFrom(primary.postgresql.standbys[node])
