@@ -67,6 +67,8 @@ class Operation:
     """For ``PAUSE``, the time at which the pause expires, in seconds since 1970."""
     cancels: str = ""
     """For ``CANCEL``, the scheduled operation to cancel."""
+    is_internal: bool = False
+    """For ``RUN``, whether the command is one step of a hasys command and not an operator's own."""
     denied: str = ""
     """Why the requester is no longer authorized for this operation. Empty if they still are."""
 

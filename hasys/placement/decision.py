@@ -44,6 +44,8 @@ class Event:
     duration: float | None = None
     """A duration in seconds. hasys/model/event_catalog.py says what it measures for each reason."""
     cause: str = ""
+    is_internal: bool = False
+    """Whether the event ends an operation that is only one step of a hasys command."""
 
 
 DecisionStep = RecordWrite | FenceRequest | Event

@@ -146,6 +146,7 @@ class DecisionBuilder:
             actor=operation.actor,
             duration=duration,
             cause=message,
+            is_internal=operation.is_internal,
         )
         record = placement_records.OperationRecord(state, epoch, message, duration)
         self._add_steps(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record), event)

@@ -5663,6 +5663,7 @@ class OperationSpec(_message.Message):
     LASTS_FIELD_NUMBER: _builtins.int
     CANCELS_FIELD_NUMBER: _builtins.int
     AUTHOR_FIELD_NUMBER: _builtins.int
+    INTERNAL_FIELD_NUMBER: _builtins.int
     type: Global___OperationSpec.Type.ValueType
     group: _builtins.str
     node: _builtins.str
@@ -5683,6 +5684,8 @@ class OperationSpec(_message.Message):
     """For Failover: accept an inconsistent directory replica, which mixes old and new files."""
     cancels: _builtins.str
     """For Cancel: the name of the operation to cancel."""
+    internal: _builtins.bool
+    """For Run: the command is one step of a hasys command, which reports the result itself."""
     @_builtins.property
     def command(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """For Run."""
@@ -5736,10 +5739,11 @@ class OperationSpec(_message.Message):
         lasts: _duration_pb2.Duration | None = ...,
         cancels: _builtins.str = ...,
         author: Global___Author | None = ...,
+        internal: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "author", b"author", "fencing", b"fencing", "lasts", b"lasts", "timeout", b"timeout", "until", b"until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accept_mixture", b"accept_mixture", "actor", b"actor", "at", b"at", "author", b"author", "by", b"by", "cancels", b"cancels", "command", b"command", "fencing", b"fencing", "force", b"force", "group", b"group", "lasts", b"lasts", "node", b"node", "reason", b"reason", "role", b"role", "step", b"step", "timeout", b"timeout", "type", b"type", "until", b"until", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accept_mixture", b"accept_mixture", "actor", b"actor", "at", b"at", "author", b"author", "by", b"by", "cancels", b"cancels", "command", b"command", "fencing", b"fencing", "force", b"force", "group", b"group", "internal", b"internal", "lasts", b"lasts", "node", b"node", "reason", b"reason", "role", b"role", "step", b"step", "timeout", b"timeout", "type", b"type", "until", b"until", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -5890,6 +5894,7 @@ class Event(_message.Message):
     AGE_FIELD_NUMBER: _builtins.int
     CLOCK_FIELD_NUMBER: _builtins.int
     BEFORE_FIELD_NUMBER: _builtins.int
+    INTERNAL_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     type: _builtins.str
     """Normal | Warning | Critical"""
@@ -5905,6 +5910,8 @@ class Event(_message.Message):
     """The leader that wrote the event. If empty, `time` is from the reporter's wall clock."""
     before: _builtins.str
     """For a changed or deleted object: its previous manifest as JSON. Empty if that was too large."""
+    internal: _builtins.bool
+    """The event ends an internal operation. `hasys events` lists it only on request."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -5940,11 +5947,12 @@ class Event(_message.Message):
         age: _duration_pb2.Duration | None = ...,
         clock: _builtins.str = ...,
         before: _builtins.str = ...,
+        internal: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "duration", b"duration", "metadata", b"metadata", "regarding", b"regarding", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["actor", b"actor", "age", b"age", "before", b"before", "cause", b"cause", "clock", b"clock", "codes", b"codes", "duration", b"duration", "epoch", b"epoch", "message", b"message", "metadata", b"metadata", "node", b"node", "reason", b"reason", "regarding", b"regarding", "time", b"time", "type", b"type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["actor", b"actor", "age", b"age", "before", b"before", "cause", b"cause", "clock", b"clock", "codes", b"codes", "duration", b"duration", "epoch", b"epoch", "internal", b"internal", "message", b"message", "metadata", b"metadata", "node", b"node", "reason", b"reason", "regarding", b"regarding", "time", b"time", "type", b"type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -116,7 +116,7 @@ async def query_interfaces(client: Client, node: str) -> Interfaces:
     if member_from_proto(node, (await client.get("Node", node)).node.spec).has_store:
         return {facts.name: facts.addresses for facts in (await client.inventory(node)).interfaces}
     # Only a store serves the inventory, but every agent runs commands.
-    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=_LIST_ADDRESSES)
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, internal=True, node=node, command=_LIST_ADDRESSES)
     spec.timeout.FromSeconds(_LIST_TIMEOUT_SECONDS)
     status = (await run_operation(client, spec, _LIST_TIMEOUT_SECONDS + TIMEOUT_MARGIN_SECONDS)).status
     if status.state == "Failed" or status.run.exit_code:

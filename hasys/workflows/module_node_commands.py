@@ -23,7 +23,7 @@ PREPARE_TIMEOUT_SECONDS = 600
 
 async def run_on_node(cluster: Client, node: str, command: str, timeout: int = READY_TIMEOUT_SECONDS) -> pb.RunResult:
     """Run a command as root. Raises :class:`Refused` if it did not exit, for example because the node is down."""
-    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=shlex.split(command))
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, internal=True, node=node, command=shlex.split(command))
     spec.timeout.FromSeconds(timeout)
     status = (await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)).status
     if status.state == "Failed" and not status.run.exited:

@@ -43,7 +43,7 @@ async def check_server_requirements(
     """
     for name in names:
         for command, message in requirements.items():
-            spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=name, command=shlex.split(command))
+            spec = pb.OperationSpec(type=pb.OperationSpec.Run, internal=True, node=name, command=shlex.split(command))
             spec.timeout.FromSeconds(timeout)
             operation = await run_operation(cluster, spec, timeout + CHECK_TIMEOUT_SECONDS)
             if operation.status.run.exited and operation.status.run.exit_code:

@@ -151,7 +151,7 @@ def _apply_options(spec: pb.PoolerSpec, options: PoolerOptions) -> None:
 async def _check_node(cluster: Client, node: str, settings: Mapping[str, str]) -> None:
     command = ["sh", "-c", _CHECK_SCRIPT, "hasys-check", render_check_file(settings)]
     spec = pb.OperationSpec(
-        type=pb.OperationSpec.Run, node=node, command=command, timeout=duration(CHECK_TIMEOUT_SECONDS)
+        type=pb.OperationSpec.Run, internal=True, node=node, command=command, timeout=duration(CHECK_TIMEOUT_SECONDS)
     )
     status = (await run_operation(cluster, spec, 2 * CHECK_TIMEOUT_SECONDS)).status
     if not status.run.exited:

@@ -22,7 +22,7 @@ async def request_on_node(
     """Have the agent on ``node`` carry out an action, and return its output. Raise ``Refused`` or ``TimedOut``."""
     metadata = database.resource.metadata
     request = DatabaseRequest(metadata.group, metadata.name, action, arguments)
-    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=request.to_command())
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, internal=True, node=node, command=request.to_command())
     spec.timeout.FromMilliseconds(round(timeout * 1000))
     status = (await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)).status
     if status.state == "Succeeded":

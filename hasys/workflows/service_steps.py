@@ -28,7 +28,7 @@ async def run_service_step(cluster: Client, node: str, step: str, argument: obje
     """Run ``hasys node service STEP`` on a node, and return its reply. Raises :class:`Refused` if the step fails."""
     timeout = _SLOW_TIMEOUT_SECONDS if step in _SLOW_STEPS else _TIMEOUT_SECONDS
     argv = ["hasys", "node", "service", step, dataclass_json.encode(argument).decode()]
-    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv)
+    spec = pb.OperationSpec(type=pb.OperationSpec.Run, internal=True, node=node, command=argv)
     spec.timeout.FromSeconds(timeout)
     status = (await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)).status
     last_line = status.run.output.strip().rpartition("\n")[2]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
 from pathlib import Path
@@ -102,6 +102,12 @@ _MAX_EVENTS = 5000
     default="",
     help="Show only events after this one. EVENT is the 'name' in the JSON output, such as e1234.",
 )
+@click.option(
+    "--all",
+    "show_all",
+    is_flag=True,
+    help="Also show the internal requests that hasys commands send to the nodes. JSON output always has them.",
+)
 @exact_times_option
 @output_option("table", "json")
 @context_option
@@ -112,6 +118,7 @@ def events(
     limit: int,
     since: datetime | None,
     until: datetime | None,
+    show_all: bool,
     exact: bool,
     output: str,
     **filters: Any,
@@ -129,6 +136,7 @@ def events(
         query = _EventQuery(name_from_argument_or_option(what[0], group), event_filter=event_filter)
     else:
         query = _EventQuery(group, Selection(parse_targets(what), group) if what else None, event_filter)
+    query = replace(query, hides_internal=not show_all and output != "json")
     limit = _MAX_EVENTS if follow and query.event_filter.after else limit
     run_with_client(
         lambda cluster: _show_events(cluster, query, follow, limit, output, make_time_formatter(exact=exact))
@@ -176,12 +184,15 @@ class _EventQuery:
     selection: Selection | None = None
     event_filter: api.EventFilter = field(default_factory=api.EventFilter)
     """The filter that is sent to the server. It is also applied here, because an older leader ignores it."""
+    hides_internal: bool = False
 
     @cached_property
     def _predicate(self) -> Callable[[pb.Object], bool]:
         return compile_filter(self.event_filter)
 
     def matches(self, event: pb.Event) -> bool:
+        if event.internal and self.hides_internal:
+            return False
         return (self.selection is None or self.selection.matches_event(event)) and self._predicate(wrap(event))
 
     async def fetch_existing_events(self, cluster: ClusterClient, limit: int) -> tuple[list[pb.Event], int]:
@@ -191,6 +202,10 @@ class _EventQuery:
         """
         needs_all = self.selection is not None or bool(self.event_filter.ListFields())
         response = await cluster.list("Event", self.group, limit=0 if needs_all else limit, events=self.event_filter)
+        if not needs_all and not all(
+            self.matches(o.event) for o in response.objects
+        ):  # Hidden events used up the limit.
+            response = await cluster.list("Event", self.group, events=self.event_filter)
         matching = [o.event for o in response.objects if self.matches(o.event)]
         if response.missed_events:
             warn(
@@ -213,7 +228,7 @@ async def _show_events(
     cluster: ClusterClient, query: _EventQuery, follow: bool, limit: int, output: str, time_formatter: TimeFormatter
 ) -> None:
     if query.group and query.selection is None and await _is_node_name(cluster, query.group):
-        query = _EventQuery(selection=Selection((Target(("Node",), query.group),)), event_filter=query.event_filter)
+        query = replace(query, group="", selection=Selection((Target(("Node",), query.group),)))
     initial, version = await query.fetch_existing_events(cluster, limit)
     if output == "json" and not follow:
         print_json([event_json(event) for event in initial])

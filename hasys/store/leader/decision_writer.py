@@ -115,6 +115,7 @@ def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
         time=time,
         clock=clock,
         cause=event.cause,
+        internal=event.is_internal,
         duration=duration(round(max(0.0, elapsed), 3)) if elapsed is not None else None,
         codes=encode_codes(event.message, event.cause),
     )

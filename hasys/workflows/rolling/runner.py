@@ -282,7 +282,7 @@ class RollingRunner:
 
     async def _run_job_step(self, node: str, step: str, job: str, command: Sequence[str] = ()) -> JobReport:
         argv = [*node_jobs.JOB_COMMAND, step, job, *(["--", *command] if command else [])]
-        spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv, reason=_REASON)
+        spec = pb.OperationSpec(type=pb.OperationSpec.Run, internal=True, node=node, command=argv, reason=_REASON)
         seconds = STEP_MARGIN_SECONDS + (node_jobs.WAIT_SECONDS if step == node_jobs.WAIT else 0.0)
         spec.timeout.FromSeconds(int(seconds))
         status = (await run_operation(self._cluster, spec, seconds + TIMEOUT_MARGIN_SECONDS)).status

@@ -52,7 +52,9 @@ async def run_remote_step(
     message if the step fails.
     """
     argv = ["hasys", "node", "volume", step, json.dumps(arguments, separators=(",", ":"))]
-    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv, reason=f"hasys volume {description}")
+    spec = pb.OperationSpec(
+        type=pb.OperationSpec.Run, internal=True, node=node, command=argv, reason=f"hasys volume {description}"
+    )
     spec.timeout.FromSeconds(int(timeout))
     operation = await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)
     lines = [line for line in operation.status.run.output.splitlines() if line.strip()]

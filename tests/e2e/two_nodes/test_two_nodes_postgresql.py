@@ -18,6 +18,7 @@ from tests.support.databases.harness import VIP
 from tests.support.lab.arbiter_disk import shared_disk
 from tests.support.lab.environment import lab_or_skip, pause
 from tests.support.lab.instrumented import Cluster
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -207,3 +208,25 @@ def test_arbiter_policy_gives_the_group_only_to_a_replica_with_every_commit(tmp_
         lab.power_off("n1")
         db.wait_for_commits()
         assert db.writer.lost() == 0
+
+
+@pytest.mark.deep
+def test_status_stays_true_after_an_invalid_access_rule_and_a_stop() -> None:
+    with two_node_database("--policy", "safe") as db:
+        cluster = db.cluster
+        rules = f"/etc/postgresql/{db.run_locally('n1', 'show server_version_num')[:2]}/main/pg_hba.conf"
+        cluster.machine("n1").run("tee", "-a", rules, feed="nonsense\n")
+        db.run_locally("n1", "select pg_reload_conf()")
+        until(lambda: cluster.group("db").get("notableDifferences"), 150, "the edit to count as notable")
+        assert "pg_hba.conf" in cluster.on_node("n1", "diff", "db").stdout
+        assert not cluster.group("db").get("differences")
+
+        cluster.hasys("postgresql", "config", "show", "db")
+        assert "agent-request" not in cluster.hasys("events")
+        assert "agent-request" in cluster.hasys("events", "--all")
+
+        cluster.machine("n1").run("sed", "-i", "/^nonsense$/d", rules)
+        cluster.hasys("stop", "db", timeout=WAIT_SECONDS)
+        complaint = english("postgresql.primary_not_responding")
+        until(lambda: complaint in cluster.hasys("get", "postgresql", "-o", "json"), 30, "the standby's report")
+        assert complaint not in cluster.hasys("postgresql", "status", "db") + cluster.hasys("status")

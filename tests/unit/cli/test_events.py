@@ -89,3 +89,17 @@ def test_warning_filter_includes_critical_events(
     event.time.FromJsonString("2026-01-04T00:00:00Z")
     cluster_with_events.put(event)
     assert [row["name"] for row in json.loads(hasys("events", "-o", "json", "--type", severity).stdout)] == expected
+
+
+@pytest.mark.parametrize(
+    ("args", "shows_requests"), [([], False), (["--limit", "1"], False), (["--all"], True), (["-o", "json"], True)]
+)
+def test_internal_requests_of_commands_are_listed_only_on_request(
+    hasys: Run, cluster_with_events: FakeCluster, args: list[str], shows_requests: bool
+) -> None:
+    event = pb.Event(type="Normal", reason="OperationSucceeded", message="agent-request", internal=True)
+    event.metadata.name, event.metadata.resource_version = "e4", 4
+    cluster_with_events.put(event)
+    output = hasys("events", *args).output
+    assert "cable 3" in output
+    assert ("agent-request" in output) == shows_requests

@@ -83,3 +83,9 @@ def test_node_loss_ends_drill_but_not_other_commands() -> None:
         operations.check_progress(builder, replace(op, record=RUNNING))
     (ended,) = summarize(builder.build()).operations.items()
     assert (ended[0], ended[1].message) == ("run-y", english("placement.drill_interrupted", node="n1"))
+
+
+def test_event_of_an_internal_request_is_marked() -> None:
+    for is_internal in (False, True):
+        (event,) = begin_operation(replace(RUN, is_internal=is_internal), make_view(make_node("n2"))).events
+        assert event.is_internal == is_internal
