@@ -171,10 +171,9 @@ FAULTS: Mapping[str, Callable[[Scenario, str], None]] = {
 
 @proves("S1a", "D2")
 @pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("change", CHANGES)
-@pytest.mark.parametrize(
-    "fault", ["partition", *(pytest.param(name, marks=pytest.mark.deep) for name in FAULTS if name != "partition")]
-)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_fault_at_every_step_is_safe_and_the_change_resumes(change: str, fault: str) -> None:
     """The fault strikes either node when only one of them has entered the step."""
     start, target, steps = CHANGES[change]
