@@ -40,6 +40,7 @@ from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
+from hasys.linux.priority import NICE
 from hasys.model.errors import HasysError
 from hasys.node.cluster_config_directory_writer import write_member_dir
 from hasys.node.init_validation import ClusterPlan
@@ -47,7 +48,6 @@ from hasys.node.pki import CertificateAuthority
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.monitor_manager import METRICS_INTERVAL_SECONDS
 from hasys.reconciler.store_client import AgentReport, StoreClient, to_batch
-from hasys.store.main import NICE
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 

@@ -32,8 +32,8 @@ from bench.api_writes import ApplyFunction, connect_stubs
 from bench.loopback import LoopbackCluster
 from bench.store_raw import free_ports
 from hasys.api.client import Client, load_context
+from hasys.linux.priority import NICE
 from hasys.store.limits import MAX_GROUP_MEMBERS
-from hasys.store.main import NICE
 from hasys.v1 import objects_pb2 as pb
 from tests.support.certs import issue, make_ca
 

@@ -10,12 +10,10 @@ import asyncio
 import contextlib
 import gc
 import logging
-import os
 import resource
 import signal
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from pathlib import Path
 
 from hasys.api.client.context import targets_of
 from hasys.api.schema import max_supported_cluster_level
@@ -28,6 +26,7 @@ from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.lease.policy_change import PolicyRecord
 from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.linux import memory_lock
+from hasys.linux.priority import raise_priority
 from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
@@ -71,9 +70,6 @@ these grew to 20 MB between collections. A collection takes half a millisecond a
 
 SHARED_WATCH_HISTORY = 64
 """The changes that a shared witness keeps for resuming watches. It seldom leads, and only a leader serves watches."""
-
-NICE = -10
-"""Leases and heartbeats are due within milliseconds and are cheap, so they run before ordinary work where permitted."""
 
 
 class Store:
@@ -338,19 +334,6 @@ def report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None:
     _write_failure_reason_for_guard(
         config, f"{DISK_FAILURE_PREFIX}{text}" if any(isinstance(error, DiskFailed) for error in failed) else text
     )
-
-
-def raise_priority() -> None:
-    """Raise the scheduling priority, if that is permitted.
-
-    With the autogroups of ``sched(7)``, a nice value counts only within a session, and the session's own value counts
-    between sessions. A store that leads its own session sets both.
-    """
-    with contextlib.suppress(PermissionError):
-        os.setpriority(os.PRIO_PROCESS, 0, NICE)
-    if os.getsid(0) == os.getpid():
-        with contextlib.suppress(OSError):  # autogroups are disabled, or this is not permitted
-            Path("/proc/self/autogroup").write_text(str(NICE))
 
 
 def _write_failure_reason_for_guard(config: NodeConfig, text: str) -> None:

@@ -24,6 +24,7 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.linux.priority import raise_priority
 from hasys.linux.sd_notify import STOPPING, Notifier
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
@@ -52,8 +53,9 @@ HEALTHY_SECONDS = 10.0
 CRASH_WINDOW_SECONDS = 600.0
 """A worker that crashes twice within this time is split."""
 WORKER_START_SECONDS, STOP_SECONDS = 60.0, 5.0
-NICE = -10
-"""The priority of a separate store, which the workers inherit."""
+_PUNCTUAL_REPORTS = 1.5
+FROZEN_REPORTS = 30
+"""A worker is killed when all its stores have missed this many reports. systemd waits as long for a separate store."""
 
 
 class Pool:
@@ -85,7 +87,9 @@ class Pool:
         # With a malloc arena per thread, memory that one store has freed would be lost to the others.
         environment = {**os.environ, registry.WORKER_VARIABLE: "1", "MALLOC_ARENA_MAX": "1"}
         with worker_end:
-            self.process = subprocess.Popen(WORKER_COMMAND, stdin=worker_end.fileno(), env=environment)
+            self.process = subprocess.Popen(
+                WORKER_COMMAND, stdin=worker_end.fileno(), env=environment, start_new_session=True
+            )
 
     def start_store(self, request: channel.StartRequest, sockets: Iterable[socket.socket]) -> None:
         """Ask the worker to start a store. If that fails, the store's channel is closed."""
@@ -293,7 +297,7 @@ class Supervisor:
                     for cluster in members[::2]:
                         cluster.pool = half
                 pool.crashed_at = now
-            elif is_frozen([cluster.missed_reports for cluster in running]):
+            elif running and all(cluster.missed_reports >= FROZEN_REPORTS for cluster in running):
                 pool.kill()
                 for cluster in running:
                     cluster.missed_reports = 0
@@ -302,15 +306,20 @@ class Supervisor:
         """Move a store that hangs or exceeds the quota out of its shared worker."""
         if (pool := cluster.running_in) is None:
             return
-        status, has_neighbors = cluster.status, len(self._members(pool)) > 1
-        if cluster.missed_reports >= channel.HANG_REPORTS and status.state != registry.HUNG:
+        status = cluster.status
+        neighbors = (
+            other.missed_reports
+            for other in self._clusters.values()
+            if other.running_in is pool and other is not cluster and other.status.state != registry.HUNG
+        )
+        if status.state != registry.HUNG and is_hung(cluster.missed_reports, neighbors):
             log.error("%s: the store is hung, and will be restarted in a process of its own", cluster.name)
             cluster.status = replace(status, state=registry.HUNG, message="")
             cluster.isolate()
             cluster.restart()
         cluster.missed_reports += POLL_SECONDS / channel.REPORT_SECONDS
         if (status.state_bytes > QUOTA_BYTES or status.objects > QUOTA_OBJECTS) and cluster not in self._moves:
-            if not has_neighbors:
+            if len(self._members(pool)) == 1:
                 pool.is_open = False
             elif status.state != registry.DEGRADED:  # Otherwise the cluster cannot spare its witness for a moment.
                 self._moves[cluster] = asyncio.create_task(self._move(cluster))
@@ -341,9 +350,15 @@ class Supervisor:
                 await asyncio.to_thread(certificate_renewal.run_if_due, config, hasys_command(config, "cert", "keep"))
 
 
-def is_frozen(missed_reports: list[float]) -> bool:
-    """Return whether a worker is hung as a whole: one of its stores is, and none of the others has reported lately."""
-    return max(missed_reports, default=0) >= channel.HANG_REPORTS and min(missed_reports) >= channel.HANG_REPORTS / 2
+def is_hung(missed_reports: float, missed_by_neighbors: Iterable[float]) -> bool:
+    """Return whether a store is silent although most of the other stores in its worker report on time.
+
+    On an overloaded machine all stores are late, and giving each a process of its own would add to the load.
+    """
+    if missed_reports < channel.HANG_REPORTS:
+        return False
+    is_late = [missed > _PUNCTUAL_REPORTS for missed in missed_by_neighbors]
+    return 2 * sum(is_late) <= len(is_late)
 
 
 def serve() -> None:
@@ -353,8 +368,7 @@ def serve() -> None:
         clusters.status_file.unlink(missing_ok=True)
     clusters.lock.acquire()
     log_to_stderr()
-    with suppress(PermissionError):
-        os.setpriority(os.PRIO_PROCESS, 0, NICE)
+    raise_priority()
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
 

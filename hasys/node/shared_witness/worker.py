@@ -12,7 +12,7 @@ import gc
 import logging
 import os
 import secrets
-import signal
+import select
 import socket
 import threading
 import time
@@ -27,6 +27,7 @@ import grpc
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.linux.priority import raise_priority
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.model.log_format import JsonFormatter, LogSource, OneLineFormatter
@@ -182,6 +183,13 @@ class StoreThread(threading.Thread):
                     copy.cancel()
                 await asyncio.wait(copies)
 
+    def was_asked_to_stop(self) -> bool:
+        """Return whether the supervisor has shut down its end of the channel. Any thread may call this."""
+        poll = select.poll()
+        with suppress(ValueError):  # The thread has just closed the channel.
+            poll.register(self._channel, select.POLLRDHUP)
+        return bool(poll.poll(0))
+
     def interrupt(self) -> None:
         """Raise :class:`StoreInterrupted` in the thread. This ends a loop in Python code, but not a system call."""
         assert self.ident is not None
@@ -254,7 +262,7 @@ async def _serve(control: socket.socket) -> None:
         stores[:] = [store for store in stores if store.is_alive()]
         for store in stores:
             store.missed_reports += 1
-            if store.missed_reports % (channel.HANG_REPORTS + 2) == 0:  # The supervisor has asked it to stop by now.
+            if store.missed_reports % (channel.HANG_REPORTS + 2) == 0 and store.was_asked_to_stop():
                 store.interrupt()
         if (rounds := rounds + 1) % _TRIM_REPORTS == 0:
             await asyncio.to_thread(trim, 0)
@@ -268,7 +276,7 @@ def main() -> None:
     handler = _ClusterLogHandler()
     handler.setFormatter(OneLineFormatter(_LOG_FORMAT))
     logging.basicConfig(level=os.environ.get("HASYS_LOG", "INFO"), handlers=[handler])
-    signal.signal(signal.SIGINT, lambda *_: None)  # Ctrl-C is for the supervisor, which stops the stores gracefully.
+    raise_priority()
     gc.set_threshold(GC_THRESHOLD, 10, 10)
     grpc_event_loop.run(_serve(socket.socket(fileno=0)))
 

@@ -17,8 +17,8 @@ import pytest
 
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import until
+from hasys.linux.priority import NICE
 from hasys.reconciler.monitor_manager import METRICS_INTERVAL_SECONDS
-from hasys.store.main import NICE
 from tests.proofs import proves
 from tests.support.lab.environment import (
     GROUP,

@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 
-from hasys.store.main import NICE
+from hasys.linux.priority import NICE
 
 _SCRIPT = """
 import asyncio, os

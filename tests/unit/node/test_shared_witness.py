@@ -28,6 +28,7 @@ from hasys.node.shared_witness import registry as states
 from hasys.node.shared_witness.dispatcher import Destination, Dispatcher
 from hasys.node.shared_witness.registry import Registry
 from hasys.node.shared_witness.restore_detection import STAMP_FILE, discard_restored_journal
+from hasys.node.shared_witness.supervisor import is_hung
 from hasys.node.shared_witness.worker import StoreInterrupted, StoreThread
 from hasys.util.tls import cluster_protocol
 from hasys.workflows.progress import ignore_progress
@@ -226,3 +227,11 @@ def test_store_that_computes_forever_can_be_interrupted() -> None:
         thread.interrupt()
         thread.join()
     assert errors
+
+
+@pytest.mark.parametrize(
+    ("missed", "neighbors", "expected"),
+    [(9, [0, 1], False), (10, [0, 1, 10], True), (10, [], True), (12, [3, 8, 1], False), (25, [25, 25], False)],
+)
+def test_store_is_hung_only_if_most_neighbors_are_punctual(missed: int, neighbors: list[int], expected: bool) -> None:
+    assert is_hung(missed, neighbors) == expected
