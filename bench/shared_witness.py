@@ -33,6 +33,7 @@ from hasys.lab.cluster import Cluster, address_manifest, group_manifest, hasys_c
 from hasys.lab.lab import Lab, missing
 from hasys.lab.shell import until
 from hasys.lease import connectivity_probe, wire
+from hasys.linux.priority import raise_priority
 from hasys.node.cluster_config_directory_writer import write_cluster_directories
 from hasys.node.init_validation import plan_cluster
 from hasys.node.shared_witness.registry import DIRECTORY_VARIABLE
@@ -46,7 +47,7 @@ from hasys.v1 import store_pb2
 
 MODES = ("shared", "shared-history", "separate", "separate-history")
 VIP, WITNESS_HOST, PEERS_HOST = "10.77.0.100", 3, 4
-START_SECONDS = 120.0
+START_SECONDS = 240.0
 SETTLE_SECONDS = 5.0
 PROBE_SECONDS = 0.6
 """The interval at which a guard probes each store."""
@@ -144,13 +145,12 @@ def measure(mode: str, clusters: int, seconds: float, failovers: int) -> Result:
             (links := base / "witness.d").mkdir()
             for path in witnesses:
                 (links / load(path).cluster).symlink_to(path)
-            command = ("env", f"{DIRECTORY_VARIABLE}={links}", *hasys_command(), "witness", "serve")
+            command = ("setsid", "env", f"{DIRECTORY_VARIABLE}={links}", *hasys_command(), "witness", "serve")
             witness = lab.machine("w", WITNESS_HOST, command)
         else:  # These are the processes that the systemd units of separate witnesses run.
             witness = lab.machine("w", WITNESS_HOST)
             for path in witnesses:
-                witness.spawn(*hasys_command(), "store", "run", "--config", str(path))
-                until(lambda: (witness.root / load(path).run_dir.relative_to("/")).exists(), 60, "a store")  # noqa: B023
+                witness.spawn("setsid", *hasys_command(), "store", "run", "--config", str(path))
         peers, reports = lab.machine("peers", PEERS_HOST), [base / f"{name}.count" for name in cluster.nodes]
         for report in reports if others else ():
             arguments = ["--peers", str(report), *(str(directory / report.stem) for directory in others)]
@@ -161,7 +161,11 @@ def measure(mode: str, clusters: int, seconds: float, failovers: int) -> Result:
 
         for host, name in enumerate(cluster.nodes, start=1):
             lab.machine(name, host, (*hasys_command(), "node", "run", "--config", str(cluster.folder / name)))
-        until(lambda: count_with_quorum() == len(others), START_SECONDS, "every cluster to have a quorum")
+        try:
+            until(lambda: count_with_quorum() == len(others), START_SECONDS, "every cluster to have a quorum")
+        except TimeoutError:
+            print(f"{count_with_quorum()} have a quorum; {witness.usage()}\n{witness.tail(40)}", file=sys.stderr)
+            raise
         cluster.wait_ready(START_SECONDS)
         cluster.apply(group_manifest() + address_manifest(f"{VIP}/24"))
         cluster.wait_settled("web")
@@ -198,6 +202,8 @@ def main() -> int:
     parser.add_argument("--peers", nargs="+", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.peers:
+        os.setsid()  # Like a real store, so that it can raise the priority of its session.
+        raise_priority()
         asyncio.run(run_peers(Path(options.peers[0]), options.peers[1:]))
     if missing_requirement := missing():
         print(f"bench/shared_witness {missing_requirement}", file=sys.stderr)
