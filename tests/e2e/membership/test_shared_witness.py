@@ -149,3 +149,34 @@ def test_guide() -> None:
         page.run_rest()
         page.assert_finished()
         until(lambda: states(machines["w"]) == {"shop": "Ready"}, 60, "shop to be ready after the restart")
+
+
+@pytest.mark.deep
+def test_running_two_node_cluster_gains_a_shared_witness_and_fails_over() -> None:
+    with lab_or_skip() as lab:
+        n1, n2, w = (booted.bare(lab, name, host) for host, name in enumerate(("n1", "n2", "w"), start=1))
+        other = ["--node=n1=10.77.0.11", "--node=n2=10.77.0.12", f"--witness=w={w.address()}"]
+        hasys(w, "init", "--cluster=other", *other, "--out=/etc/hasys/other")
+        hasys(w, "witness", "add", "--config=/etc/hasys/other/w")
+        nodes = [f"--node=n1={n1.address()}", f"--node=n2={n2.address()}"]
+        [(_, join)] = JOIN_COMMAND_PATTERN.findall(hasys(n1, "init", "--cluster=shop", "--policy=safe", *nodes))
+        hasys(n2, *join.split())
+        hasys(n1, "apply", "-f", "-", "--wait", feed=group_manifest(GROUP) + address_manifest(f"{VIP}/24"))
+        probe, watch = lab.probe(VIP), lab.watch([VIP], ["n1", "n2"])
+
+        added = hasys(n1, "member", "add", "w", "--role=Witness", f"--address={w.address()}")
+        [(_, join)] = JOIN_COMMAND_PATTERN.findall(added)
+        assert has_message(hasys(w, *join.split()), "shared_witness.added", name="shop")
+
+        def has_finished_change() -> bool:
+            status = json.loads(hasys(n1, "status", "-o", "json"))
+            cluster = status["cluster"]
+            is_changing = cluster.get("policy") or cluster.get("policyChange")
+            return cluster["voters"] == 3 and not is_changing and status["groups"][0]["redundant"]
+
+        until(has_finished_change, 120, "the majority to decide")
+        assert states(w) == {"other": "Joining", "shop": "Ready"}
+        [active] = watch.holders(VIP)
+        lab.power_off(active)
+        probe.wait_answer(30, since=time.monotonic())
+        watch.assert_never_two()
