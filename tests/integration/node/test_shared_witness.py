@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from hasys.api.client import Client, load_context
+from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
@@ -230,3 +231,22 @@ async def test_frozen_worker_is_replaced_and_split_when_it_fails_again(machine: 
         await until(lambda: not {machine.status(c).pid for c in (shop, mail)} & {0, old})  # noqa: B023
         await machine.wait_for(states.READY, shop, mail)
         assert len({machine.status(cluster).pid for cluster in (shop, mail)}) == processes
+
+
+@pytest.mark.deep
+async def test_cluster_of_a_later_version_fails_alone(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    shop, later = machine.add("shop"), machine.add("later")
+    await machine.wait_for(states.READY, shop, later)
+    store = later.stores["n1"]
+    await until(store.machine.cluster)
+    monkeypatch.setattr(max_supported_cluster_level, "LEVEL", 999)  # Only the nodes run in this process.
+    changed = pb.Object(cluster=store.machine.cluster())
+    changed.cluster.status.level = 999
+    command = store_pb2.Command(mutations=[store_pb2.Mutation(put_status=changed)])
+    await store.engine.propose(command.SerializeToString(), timeout=TIMEOUT_SECONDS)
+
+    await until(lambda: machine.status(later).state == states.FAILED and "999" in machine.status(later).message)
+
+    await shop.stop("n1")
+    await shop.write()
+    assert machine.starts(shop) == 1
