@@ -9,10 +9,13 @@ import pytest
 
 from hasys.lease.sole_owner_records import RecordFile
 from tests.proofs import proves
+from tests.proofs import proves
 from tests.sim.grants.gateway import GATEWAY_PROFILES, GatewaySimulation
 from tests.sim.grants.gateway_network import peer_of
 from tests.sim.grants.gateway_scenario import GatewayScenario
 from tests.sim.seeds import seed_range
+
+pytestmark = proves("S1a", "J8", "gateway-10")
 
 SEEDS_PER_PROFILE = 6
 """``make histories`` runs thirty times as many."""

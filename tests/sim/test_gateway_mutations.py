@@ -14,10 +14,13 @@ from hasys.lease.gateway_lease import PairLease
 from hasys.lease.gateway_rights import GatewayRights
 from hasys.lease.grantor import Grantor
 from hasys.lease.sole_owner_records import SoleOwnerRecords
+from tests.proofs import proves
 from tests.sim.grants.gateway import GatewayComponents
 from tests.sim.grants.gateway_scenario import GatewayScenario
 from tests.sim.grants.state import SetTiming
 from tests.sim.grants.world import Violation
+
+pytestmark = proves("gateway-10")
 
 COMPONENT_NAMES = {PairLease: "lease", GatewayRights: "gateway_rights", SoleOwnerRecords: "records", Grantor: "grantor"}
 

@@ -128,7 +128,7 @@ def pair(shared_pair: GatewayPair) -> Iterator[TwoNodeEnv]:
     yield from shared_pair.checked()
 
 
-@proves("gateway-1")
+@proves("J8", "gateway-1")
 def test_lost_active_is_taken_over_and_returns_as_standby(pair: GatewayPair) -> None:
     assert pair.predicted_successor() == "n2"
     assert pair.cluster.group(GROUP)["failoverBound"]
