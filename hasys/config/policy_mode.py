@@ -35,7 +35,7 @@ class Mode:
     settings: Mapping[str, str] = field(default_factory=dict)
     """The values of :data:`SETTING_KEYS`. If there are none, each node uses those in its node.yaml."""
     sealed_files: str = field(default="", repr=False)
-    """The encrypted credentials of an arbiter (:mod:`hasys.node.sealed_arbiter_files`), or ""."""
+    """The encrypted credentials of an arbiter (:mod:`hasys.store.sealed_arbiter_files`), or ""."""
 
     @property
     def may_have_tokens(self) -> bool:

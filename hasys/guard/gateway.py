@@ -19,12 +19,13 @@ from hasys.guard.router_link import RouterLink
 from hasys.guard.worker_thread import FileWriter
 from hasys.lease.gateway_lease import SILENCE_TTLS
 from hasys.lease.gateway_rights import GatewayRights
-from hasys.lease.gateway_wire import MAX_GROUPS, NO_ROUTER, Echo, GatewayCodec
+from hasys.lease.gateway_wire import NO_ROUTER, Echo, GatewayCodec
 from hasys.lease.holder_actions import Effect
 from hasys.lease.sole_owner_records import RecordFile
 from hasys.lease.wire import DatagramRefused
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.gateway_limits import MAX_GROUPS
 
 RECORDS_FILE = "gateway"
 """The name of the file in the data directory that holds the sole-owner records."""

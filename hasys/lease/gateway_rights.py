@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Set
 
 from hasys.lease.gateway_lease import PairLease
-from hasys.lease.gateway_wire import MAX_GROUPS, Echo, GroupState, Heartbeat, group_key
+from hasys.lease.gateway_wire import Echo, GroupState, Heartbeat, group_key
 from hasys.lease.group_hold_rules import HoldBasis, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect, SplitBrainDetected
@@ -17,6 +17,7 @@ from hasys.lease.holder_state import HeldGroup
 from hasys.lease.sole_owner_records import SoleOwnerRecords
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of, instance_name, is_instance
+from hasys.model.gateway_limits import MAX_GROUPS
 from hasys.model.timing import add_clock_drift_margin
 
 _DISTANT_PAST = float("-inf")

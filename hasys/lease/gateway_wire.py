@@ -27,10 +27,9 @@ from functools import lru_cache
 
 from hasys.lease.wire import DatagramRefused
 from hasys.model import key_generation
+from hasys.model.gateway_limits import MAX_GROUPS
 
 MAGIC = b"HSGW"
-MAX_GROUPS = 150
-"""The number of groups that fit into one heartbeat. The IP packet then has 1,321 bytes."""
 MAX_TTL_SECONDS = 3_600.0
 _HEADER = struct.Struct("!4s8s8sB")
 _HEARTBEAT = struct.Struct("!QQQQQd6sBB")

@@ -11,10 +11,10 @@ from hasys.api.schema import kinds
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.max_supported_cluster_level import highest_common_level
-from hasys.api.schema.policy_record_conversion import policy_record_of
 from hasys.lease.policy_change import PolicyRecord
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.reconciler.store_client import WatchBatch
+from hasys.store.policy_record_conversion import policy_record_of
 from hasys.v1 import objects_pb2 as pb
 
 

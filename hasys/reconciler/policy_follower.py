@@ -22,9 +22,9 @@ from hasys.config.policy_mode_file import SavedMode
 from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
 from hasys.model.coded_messages import concat
 from hasys.model.errors import HasysError, Unavailable
-from hasys.node import sealed_arbiter_files
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
+from hasys.store import sealed_arbiter_files
 from hasys.v1 import api_pb2
 
 log = logging.getLogger(__name__)

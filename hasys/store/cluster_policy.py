@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.api.schema.kinds import copy_object, wrap
-from hasys.api.schema.policy_record_conversion import policy_record_message, policy_record_of
 from hasys.config import ARBITER, Member, NodeConfig
 from hasys.config.arbiter import parse_location
 from hasys.config.policy_mode import Mode, StepNumber
 from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, PolicyRecord
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.store.policy_record_conversion import policy_record_message, policy_record_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

@@ -9,7 +9,6 @@ import pytest
 
 from hasys.lease.sole_owner_records import RecordFile
 from tests.proofs import proves
-from tests.proofs import proves
 from tests.sim.grants.gateway import GATEWAY_PROFILES, GatewaySimulation
 from tests.sim.grants.gateway_network import peer_of
 from tests.sim.grants.gateway_scenario import GatewayScenario

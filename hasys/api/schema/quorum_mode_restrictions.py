@@ -8,14 +8,14 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.protobuf_time_conversion import requested_timing
 from hasys.api.schema.resource_claims import StateReader
-from hasys.config import GATEWAY
-from hasys.lease.gateway_wire import MAX_GROUPS
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
+from hasys.model.gateway_limits import MAX_GROUPS
 from hasys.v1 import objects_pb2 as pb
 
 ETCD_ELECTION_SECONDS = 2.0
 """The time that etcd with its default settings may need to elect a leader. It accepts no writes in the meantime."""
+_GATEWAY = "gateway"
 _ALONE_ALLOWED = "alone-allowed"
 """The two-node policy under which both nodes may serve at once."""
 _DISK_NEEDS_ARBITER = msg(
@@ -44,7 +44,7 @@ def check_two_node_replication(
 ) -> Iterator[Fault]:
     """Yield faults for replicated data in a two-node cluster, where no third voter can decide which replica counts."""
     objects = list(objects)
-    if policy == GATEWAY:
+    if policy == _GATEWAY:
         yield from _check_group_count(objects, view)
     if not policy and not _has_two_voters(view):  # A policy also applies while a third voter is joining or leaving.
         return
@@ -57,7 +57,7 @@ def check_two_node_replication(
                 yield Fault(ref_of(obj), "spec.replication", _ONLY_SYNCHRONOUS)
         elif policy == _ALONE_ALLOWED and lacks_consent:
             yield Fault(ref_of(obj), "spec.bothMayWrite", _BOTH_MAY_WRITE_REQUIRED)
-        elif policy == GATEWAY and obj.WhichOneof("kind") in ("shared_disk", "replicated_volume"):
+        elif policy == _GATEWAY and obj.WhichOneof("kind") in ("shared_disk", "replicated_volume"):
             yield Fault(ref_of(obj), "kind", _DISK_NEEDS_ARBITER)
 
 

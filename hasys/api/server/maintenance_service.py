@@ -10,7 +10,6 @@ from contextlib import suppress
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
-from hasys.api.schema.policy_record_conversion import mode_of
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.policy_change_requests import PolicyChangePlanner
@@ -25,6 +24,7 @@ from hasys.store import cluster_policy
 from hasys.store.interfaces import ReconfigurableEngine
 from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.member_list_resolution import MemberRegistry
+from hasys.store.policy_record_conversion import mode_of
 from hasys.store.sites import switchover
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2

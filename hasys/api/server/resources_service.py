@@ -13,7 +13,6 @@ from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKin
 from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_kind, unwrap, unwrap_resource
-from hasys.api.schema.policy_record_conversion import policy_record_of
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_two_node_replication
@@ -40,6 +39,7 @@ from hasys.model.timing import Timing
 from hasys.store import cluster_policy
 from hasys.store.commit_and_node_metrics_cache import MAX_REPORTS_PER_SECOND, StoreMetrics
 from hasys.store.node_watches import NodeWatches
+from hasys.store.policy_record_conversion import policy_record_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2

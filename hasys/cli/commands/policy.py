@@ -11,7 +11,6 @@ from pathlib import Path
 import click
 
 from hasys.api.client import Client
-from hasys.api.schema.policy_record_conversion import mode_message, policy_record_of
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli import cluster_connection
 from hasys.cli.arbiter_options import bucket_options
@@ -27,11 +26,12 @@ from hasys.config.policy_mode import Mode
 from hasys.guard.arbiter_disk import ArbiterSlot, DiskRoundRunner
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.node import sealed_arbiter_files
 from hasys.node.arbiter_setting import ArbiterOptions, check_no_bucket_options, prepare_arbiter
 from hasys.node.doctor.arbiter import call_with_timeout, lock_lifetime_of
 from hasys.node.member_machine_verification import load_local_members
 from hasys.node.router_check import find_default_router
+from hasys.store import sealed_arbiter_files
+from hasys.store.policy_record_conversion import mode_message, policy_record_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.policy_changes import describe_policy, wait_for_policy_change

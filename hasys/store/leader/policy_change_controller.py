@@ -11,7 +11,6 @@ import logging
 import secrets
 from collections.abc import Sequence
 
-from hasys.api.schema.policy_record_conversion import policy_record_of
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
 from hasys.lease.grantor import Grantor
@@ -21,6 +20,7 @@ from hasys.store import cluster_policy
 from hasys.store.interfaces import ReconfigurableEngine
 from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.member_list_resolution import MemberRegistry
+from hasys.store.policy_record_conversion import policy_record_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import store_pb2
 

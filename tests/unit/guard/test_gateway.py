@@ -13,10 +13,11 @@ from hasys.guard.protocol import Plan, StandbyGroup
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.gateway_lease import SILENCE_TTLS, PairLease
 from hasys.lease.gateway_rights import GatewayRights
-from hasys.lease.gateway_wire import MAX_GROUPS, Echo, GatewayCodec, GroupState, Heartbeat, group_key
+from hasys.lease.gateway_wire import Echo, GatewayCodec, GroupState, Heartbeat, group_key
 from hasys.lease.sole_owner_records import RecordFile, SoleOwnerRecords
 from hasys.lease.wire import DatagramRefused
 from hasys.model.errors import Refused
+from hasys.model.gateway_limits import MAX_GROUPS
 from tests.support.guard.fakes import KEY, TIMING, FakeFileWriter, GuardHarness
 
 ROUTER = bytes.fromhex("020000000001")
