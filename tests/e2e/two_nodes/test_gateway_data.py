@@ -10,11 +10,13 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from email.message import EmailMessage
+from functools import partial
 from pathlib import Path
 
 import pytest
 from aiosmtpd.controller import Controller
 
+from hasys.lab.feed import Status
 from hasys.lab.shell import in_netns, run, until
 from tests.integration.manager.notifications.test_channels import Mailbox
 from tests.support.lab.environment import lab_or_skip, pause
@@ -33,6 +35,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 TAKEOVER_SECONDS = 6.0
 """The time after which a takeover would have happened: more than twice the five TTLs of 0.5 s."""
 ALERTS = ("SplitBrain", "WritesDiverged")
+MAX_ELECTIONS = 20
 SENDER = "hasys@example.com"
 ACL = "ip saddr 10.77.0.1 ip daddr 10.77.0.2 drop; ip saddr 10.77.0.2 ip daddr 10.77.0.1 drop;"
 
@@ -189,6 +192,22 @@ def split_router(pair: GatewayServices) -> None:
     lab.partition(["n1", "router"], ["n2", "twin"])
 
 
+def elect(pair: GatewayServices, node: str) -> None:
+    """Restart the leader's store until ``node`` leads. With two voters, either can win each election."""
+    for _ in range(MAX_ELECTIONS):
+        cluster = pair.cluster.status()["cluster"]
+        if cluster["leader"] == node:
+            return
+        pair.cluster.machine(cluster["leader"]).kill("store")
+        pair.cluster.wait(partial(_has_new_leader, cluster["term"]), WAIT_SECONDS, "an election")
+        pair.settle()
+    pytest.fail(f"{node} never became the leader")
+
+
+def _has_new_leader(term: str, status: Status) -> bool:
+    return bool(status["cluster"]["leader"]) and status["cluster"]["term"] != term
+
+
 def write_to(pair: GatewayServices, node: str) -> list[set[int]]:
     """Send the clients to one of two nodes that serve, and return some requests that it acknowledged for each."""
     mac = pair.cluster.machine(node).mac()
@@ -235,7 +254,7 @@ def test_split_brain_is_quarantined_and_reported(
 ) -> None:
     cluster, lab = pair.cluster, pair.lab
     pair.settle()
-    cluster.make_leader(leader, DirectoryService.group)
+    elect(pair, leader)
     pair.move_to(active)
     (standby,) = set(cluster.nodes) - {active}
     for service in pair.services:
@@ -261,7 +280,7 @@ def test_split_brain_is_quarantined_and_reported(
         assert not written[winner][index] & missing
         assert not written[loser][index] & service.stored(loser), "the replica has the data of the winner alone"
         assert count_events(pair, service, "WritesDiverged") > before[index]
-    assert "differ" not in cluster.hasys("directory", "compare", DirectoryService.group, timeout=WAIT_SECONDS)
+    cluster.hasys("directory", "compare", "data", timeout=WAIT_SECONDS)  # Fails on a difference.
     for phrase in ["주 사본과 갈라졌습니다", *([] if rebooted else ["두 노드에서 동시에 실행되었습니다"])]:
         wait_for_mail(mails, phrase)
 
