@@ -83,7 +83,10 @@ class DecisionBuilder:
         """
         assignment = self.groups[name].assignment
         operation_name, actor = (operation.name, operation.actor) if operation else ("", "controller")
-        self.set_group_assignment(name, assignment.move_to(node, cause, operation=operation_name, revoke=revoke))
+        moved = assignment.move_to(node, cause, operation=operation_name, revoke=revoke)
+        # A node whose quorum override was not adopted has used up an epoch that the store never assigned.
+        released = self.nodes[node].seen.released.get(name, 0) if node in self.nodes else 0
+        self.set_group_assignment(name, replace(moved, epoch=max(moved.epoch, released + 1)))
         holder = assignment.node
         self.add_group_event(name, event, actor=actor, node=node or holder, previous=holder, cause=cause)
 

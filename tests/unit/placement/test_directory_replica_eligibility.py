@@ -240,3 +240,10 @@ WROTE_ALONE = ReplicaMetadata(
 def test_primary_of_two_nodes_waits_for_a_current_report_of_its_peer(report: DirectoryReplica, must_wait: bool) -> None:
     group = make_group(reports={"n1": DirectoryReplica(INCARNATIONS["n1"]), "n2": report})
     assert directory_replica_eligibility.may_peer_have_diverged("n1", group, make_view(group)) == must_wait
+
+
+def test_group_moves_at_an_epoch_that_the_new_node_has_not_released() -> None:
+    view = make_view(make_group(), unreachable="n1")
+    n2 = replace(view.nodes["n2"], seen=replace(view.nodes["n2"].seen, released={"shop": 7}))
+    assignment = decide(replace(view, nodes={**view.nodes, "n2": n2}), NOW).groups["shop"].assignment
+    assert (assignment.node, assignment.epoch) == ("n2", 8)
