@@ -105,6 +105,9 @@ class _NodeTransport(asyncio.Transport):
         names = ((("organizationalUnitName", "node"),), (("commonName", "n2"),))
         return {"subject": names} if name == "peercert" else default
 
+    def is_closing(self) -> bool:
+        return False
+
     def abort(self) -> None:
         pass
 

@@ -9,7 +9,7 @@ from tests.e2e.manual.images import Images
 from tests.e2e.manual.prose import run_inline
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
-from tests.e2e.manual.web_cluster import WEB
+from tests.e2e.manual.web_cluster import WEB, start_web
 from tests.support.lab.arbiter_disk import ArbiterDisk, shared_disk
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
@@ -22,12 +22,6 @@ def disk(images: Images, tmp_path: Path) -> Iterator[ArbiterDisk]:
     """Yield a shared disk. It depends on ``images`` so that a skipped test attaches no loop device."""
     with shared_disk(tmp_path / "arbiter") as attached:
         yield attached
-
-
-def start_web(servers: Servers) -> None:
-    """Start the tutorial's group, and wait until n2 is its Standby."""
-    servers.follow("tutorial/first-cluster.md", "Start a web server")
-    print(servers.wait_success("n2", "hasys status | grep -E '^web +Running +n1 +n2'"))
 
 
 @pytest.mark.page(

@@ -4,7 +4,7 @@ import pytest
 
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
-from tests.e2e.manual.web_cluster import WEB
+from tests.e2e.manual.web_cluster import WEB, start_web
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -13,8 +13,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 def test_witness_and_server_come_and_go(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", "w", "n3")
     servers.follow("guides/two-nodes.md", "Create the cluster")
-    servers.follow("tutorial/first-cluster.md", "Start a web server")
-    servers.wait_success("n2", "hasys status | grep -E '^web +Running +n1 +n2'")
+    start_web(servers)
     assert "is ready" in page.run_through("w# hasys join")
     assert servers.wait_redundant("web")["active"] == "n1"
     assert "policy safe" in page.run_only("hasys member remove w")

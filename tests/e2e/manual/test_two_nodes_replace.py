@@ -4,8 +4,7 @@ import pytest
 
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
-from tests.e2e.manual.test_two_nodes import start_web
-from tests.e2e.manual.web_cluster import WEB
+from tests.e2e.manual.web_cluster import WEB, start_web
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

@@ -35,3 +35,9 @@ def reset_web(servers: Servers) -> Servers:
         servers["n1"].run("hasys switchover web --to n1")
         servers.wait_redundant("web")
     return servers
+
+
+def start_web(servers: Servers) -> None:
+    """Start the tutorial's group, and wait until n2 is its Standby."""
+    servers.follow("tutorial/first-cluster.md", "Start a web server")
+    print(servers.wait_success("n2", "hasys status | grep -E '^web +Running +n1 +n2'"))

@@ -18,7 +18,6 @@ from aiosmtpd.controller import Controller
 
 from hasys.lab.feed import Status
 from hasys.lab.shell import in_netns, run, until
-from tests.integration.manager.notifications.test_channels import Mailbox
 from tests.support.lab.environment import lab_or_skip, pause
 from tests.support.lab.gateway_services import (
     WAIT_SECONDS,
@@ -29,6 +28,7 @@ from tests.support.lab.gateway_services import (
 )
 from tests.support.lab.manager import Manager
 from tests.support.lab.router import ROUTER, set_sysctl
+from tests.support.manager.notifications.mailbox import Mailbox
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 

@@ -7,9 +7,6 @@ import json
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext, suppress
-from email import message_from_bytes
-from email.message import EmailMessage
-from email.policy import default
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +23,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 from tests.proofs import proves
 from tests.support.manager.notifications.event_builders import event, failover, incident
 from tests.support.manager.notifications.harness import NOON, NotificationHarness
+from tests.support.manager.notifications.mailbox import Mailbox
 from tests.support.messages import english
 
 pytestmark = [
@@ -67,30 +65,6 @@ def _message(contact: pb.Contact, *causes: str) -> Message:
 
 
 # ------------------------------------------------------------ mail
-class Mailbox:
-    """An aiosmtpd handler that records mail and can reject or greylist recipients."""
-
-    def __init__(self) -> None:
-        self.mails: list[EmailMessage] = []
-        self.data_reply = "250 OK queued as 4711"
-        self.greylisted: set[str] = set()
-        self.recipients: list[list[str]] = []
-
-    async def handle_RCPT(self, server: SMTP, session: Session, envelope: Envelope, to: str, options: object) -> str:
-        if to.startswith("nobody"):
-            return "550 no such mailbox"
-        if to in self.greylisted:
-            return "450 greylisted"
-        envelope.rcpt_tos.append(to)
-        return "250 OK"
-
-    async def handle_DATA(self, server: SMTP, session: Session, envelope: Envelope) -> str:
-        assert isinstance(envelope.content, bytes)
-        self.mails.append(message_from_bytes(envelope.content, _class=EmailMessage, policy=default))  # type: ignore[arg-type]
-        self.recipients.append(envelope.rcpt_tos)
-        return self.data_reply
-
-
 def _authenticate(server: SMTP, session: Session, envelope: Envelope, mechanism: str, data: object) -> AuthResult:
     is_valid = isinstance(data, LoginPassword) and data.password == PASSWORD.encode()
     return AuthResult(success=is_valid, handled=False)
