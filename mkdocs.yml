@@ -200,6 +200,38 @@ nav:
           - development/decisions/0010-shared-disk-release.md
           - development/decisions/0011-alone-allowed-policy.md
           - development/decisions/0012-arbiter-policy.md
+          - development/decisions/0013-one-systemd-unit-per-process.md
+          - development/decisions/0014-failover-gates-and-limits.md
+          - development/decisions/0015-watchdog-and-fence-agents.md
+          - development/decisions/0016-cluster-levels.md
+          - development/decisions/0017-idle-cluster-traffic.md
+          - development/decisions/0018-drbd-promotion.md
+          - development/decisions/0019-minimum-lease-duration.md
+          - development/decisions/0020-task-cancellation.md
+          - development/decisions/0021-watchdog-held-open.md
+          - development/decisions/0022-systemd-unit-control.md
+          - development/decisions/0023-waiting-for-the-previous-holder.md
+          - development/decisions/0024-join-protocol.md
+          - development/decisions/0025-postgresql-replica-record.md
+          - development/decisions/0026-volume-provisioning.md
+          - development/decisions/0027-volume-replica-record.md
+          - development/decisions/0028-web-manager-permissions.md
+          - development/decisions/0029-directory-rules-from-simulation.md
+          - development/decisions/0030-group-dependencies.md
+          - development/decisions/0031-resync-of-small-files.md
+          - development/decisions/0032-two-node-in-sync-set.md
+          - development/decisions/0033-stalled-disk-detection.md
+          - development/decisions/0034-replicas-with-automatic-two-node-takeover.md
+          - development/decisions/0035-site-takeover-generations.md
+          - development/decisions/0036-etcd-leader-election.md
+          - development/decisions/0037-asynchronous-directory-replication.md
+          - development/decisions/0038-drill-sandbox.md
+          - development/decisions/0039-nfs-server-state.md
+          - development/decisions/0040-no-asynchronous-drbd.md
+          - development/decisions/0041-message-codes.md
+          - development/decisions/0042-postgresql-replication-modes.md
+          - development/decisions/0043-postgresql-configuration-in-the-wal.md
+          - development/decisions/0044-postgresql-restore-beside-the-database.md
           - development/decisions/0045-postgresql-major-upgrade.md
           - development/decisions/0046-gateway-policy.md
           - development/decisions/0047-arbiter-on-shares-and-buckets.md
