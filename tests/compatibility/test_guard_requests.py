@@ -49,6 +49,7 @@ REQUESTS: list[protocol.Request] = [
     protocol.AckFenceReports(9),
     protocol.ReportServing("web", 3, True),
     protocol.SetStandalone("web", True),
+    protocol.ApplyPolicy(1, 2, True),
 ]
 """The request on each line of the golden file. Its ID is the line number."""
 
