@@ -6,7 +6,7 @@ them. This module does no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.bucket_ownership import BucketTracker
@@ -70,7 +70,7 @@ class FarmGrantor:
             tracker.set_shares(self._shares.get(farm, {}))
         self._apply_fence_confirmations()
 
-    def on_keepalive(self, keepalive: KeepAlive, nodes: Iterable[str]) -> bool:
+    def on_keepalive(self, keepalive: KeepAlive, nodes: Collection[str]) -> bool:
         """Record a keep-alive that is valid in this term. ``nodes`` lists all nodes that run a guard.
 
         Return True if placement may be waiting for this report: either the last redistribution of a farm is complete,

@@ -594,7 +594,7 @@ class Grantor(PossibleHolders):
         self._facts_changed |= has_relevant_change(guard.last, keepalive)
         guard.record_confirming_keepalive(keepalive, now)
         if self._farms or keepalive.instances:
-            nodes = (name for name in self._guards if name not in self._third_members)
+            nodes = [name for name in self._guards if name not in self._third_members]
             self._facts_changed |= self._farms.on_keepalive(keepalive, nodes)
         for group, epoch in keepalive.held:
             self._highest_epochs[group] = max(epoch, self._highest_epochs.get(group, -1))
