@@ -9,6 +9,8 @@ interface PageHeaderProps {
   /** Linked above the title. Omit it on the cluster's own page. */
   cluster?: Cluster
   title: string
+  /** The name that commands and events use. It is shown if it differs from the title. */
+  technicalName?: string
   /** The status, shown next to the title. */
   state?: ReactNode
   /** The available actions, shown at the opposite end. */
@@ -16,7 +18,7 @@ interface PageHeaderProps {
 }
 
 /** Render the header of a page about a single object. */
-export function PageHeader({ cluster, title, state, actions }: PageHeaderProps) {
+export function PageHeader({ cluster, title, technicalName = title, state, actions }: PageHeaderProps) {
   return (
     <header className={classes.head}>
       <div>
@@ -29,6 +31,7 @@ export function PageHeader({ cluster, title, state, actions }: PageHeaderProps) 
           <Title order={1} size="h2">
             {title}
           </Title>
+          {technicalName !== title && <span className="quiet">{technicalName}</span>}
           {state}
         </div>
       </div>

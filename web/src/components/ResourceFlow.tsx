@@ -4,6 +4,7 @@ import { Fragment, useState } from 'react'
 import type { GroupView, ResourceView } from '../generated/hasys/v1/api_pb'
 import type { Event } from '../generated/hasys/v1/objects_pb'
 import { useI18n } from '../i18n/format'
+import { displayName } from '../state/displayName'
 import { computeLayers } from '../state/flow'
 import type { Condition } from '../state/health'
 import type { Resource } from '../state/objects'
@@ -55,7 +56,7 @@ export function ResourceFlow({ view, resources, events }: ResourceFlowProps) {
                 >
                   <HealthIcon condition={CONDITIONS[step.view.state] ?? 'silent'} />
                   <span>
-                    <b>{step.name}</b>
+                    <b>{displayName(step.name, step.stored?.labels)}</b>
                     <span className="quiet small">
                       {t(`kind.${step.view.kind}`, { defaultValue: step.view.kind })} ·{' '}
                       {translateLabel(step.view.state)}

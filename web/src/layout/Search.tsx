@@ -89,7 +89,7 @@ function useSearchTargets(): (SpotlightActionData & { keywords?: string })[] {
     }))
     const groups = getGroupRows(snapshot).map((row) => ({
       id: `group ${row.key}`,
-      label: row.name,
+      label: row.displayName,
       description: [
         t('common.group'),
         row.cluster.name,
@@ -99,7 +99,13 @@ function useSearchTargets(): (SpotlightActionData & { keywords?: string })[] {
       ]
         .filter(Boolean)
         .join(' · '),
-      keywords: [row.cluster.name, row.businessGroup, row.view.active, ...row.details.addresses].join(' '),
+      keywords: [
+        row.name,
+        row.cluster.name,
+        row.businessGroup,
+        row.view.active,
+        ...row.details.addresses,
+      ].join(' '),
       leftSection: <HealthDot condition={row.condition} />,
       onClick: () => navigate(groupPath(row.cluster.id, row.name)),
     }))

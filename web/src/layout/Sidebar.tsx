@@ -88,7 +88,7 @@ export function Sidebar() {
                             aria-current={path === groupHref ? 'page' : undefined}
                           >
                             <HealthDot condition={row.condition} />
-                            <span className="one-line">{row.name}</span>
+                            <span className="one-line">{row.displayName}</span>
                           </Link>
                         </li>
                       )

@@ -5,6 +5,7 @@ import IconPrinter from '@tabler/icons-react/icons/IconPrinter'
 import { useQuery } from '@tanstack/react-query'
 import { Link } from 'wouter'
 import { rpc } from '../api/client'
+import { GroupName } from '../components/GroupName'
 import { type GroupAvailability, type Interruption, Past } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import {
@@ -144,7 +145,9 @@ function GroupRows({ availability, cluster, month, from, until }: GroupRowsProps
     <tbody>
       <tr className={classes.group}>
         <th scope="row">
-          <Link href={groupPath(availability.cluster, availability.group)}>{availability.group}</Link>
+          <Link href={groupPath(availability.cluster, availability.group)}>
+            <GroupName cluster={availability.cluster} group={availability.group} />
+          </Link>
           {cluster && <span className="quiet small"> {cluster}</span>}
         </th>
         <td data-health={down - planned > 0 ? 'alone' : 'well'}>

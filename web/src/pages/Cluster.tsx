@@ -60,7 +60,7 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
               <li key={row.key}>
                 <span className="one-line">
                   <Link href={groupPath(id, row.name)} className="name">
-                    {row.name}
+                    {row.displayName}
                   </Link>{' '}
                   <span className="quiet">{row.view.active}</span>
                 </span>

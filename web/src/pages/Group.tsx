@@ -26,6 +26,7 @@ import type { Event } from '../generated/hasys/v1/objects_pb'
 import { useFailoverText } from '../i18n/failoverText'
 import { useI18n } from '../i18n/format'
 import { getGroupActions } from '../state/actions'
+import { displayName } from '../state/displayName'
 import { canFailOver, getGroupCondition, needsAttention } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
 import { useGroupObjects } from '../state/objects'
@@ -74,7 +75,8 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
     <div className={`stack ${unreachable ? 'stale' : ''}`}>
       <PageHeader
         cluster={cluster}
-        title={view.name}
+        title={displayName(view.name, details.labels)}
+        technicalName={view.name}
         state={
           <>
             <Health condition={unreachable ? 'silent' : getGroupCondition(view)} />

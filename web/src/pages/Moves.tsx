@@ -3,6 +3,7 @@ import { useInfiniteQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { Link } from 'wouter'
 import { rpc } from '../api/client'
+import { GroupName } from '../components/GroupName'
 import { MoveTimeline, MoveTimelineBar } from '../components/history/MoveTimeline'
 import { type Move, Past } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
@@ -81,7 +82,7 @@ function MoveRow({ move, onSelect }: { move: Move; onSelect: () => void }) {
         <time title={fullTime(move.begin)}>{time(move.begin)}</time>
         <div>
           <Link href={groupPath(move.cluster, move.group)} className="name">
-            {move.group}
+            <GroupName cluster={move.cluster} group={move.group} />
           </Link>{' '}
           {clusters.size > 1 && (
             <span className="quiet small">{clusters.get(move.cluster)?.name ?? move.cluster}</span>

@@ -2,6 +2,7 @@ import { Link } from 'wouter'
 import { ActionMenu } from '../components/ActionMenu'
 import { AdminCommands } from '../components/AdminCommands'
 import { EventList, mergeEvents } from '../components/EventList'
+import { GroupName } from '../components/GroupName'
 import { MetricCharts } from '../components/history/MetricCharts'
 import { InterfaceList } from '../components/InterfaceList'
 import { NodeHealth } from '../components/NodeHealth'
@@ -80,7 +81,7 @@ function NodeContent({
               {groups.map((view) => (
                 <li key={view.name}>
                   <Link href={groupPath(cluster.id, view.name)} className="name">
-                    {view.name}
+                    <GroupName cluster={cluster.id} group={view.name} />
                   </Link>
                   <RoleBadge role={view.nodes[node.name] ?? ''} />
                 </li>

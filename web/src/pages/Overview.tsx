@@ -125,7 +125,14 @@ function matchesState(row: GroupRow, state: string): boolean {
 
 function matchesQuery(row: GroupRow, query: string): boolean {
   if (!query) return true
-  const text = [row.name, row.cluster.name, row.businessGroup, row.view.active, ...row.details.addresses]
+  const text = [
+    row.name,
+    row.displayName,
+    row.cluster.name,
+    row.businessGroup,
+    row.view.active,
+    ...row.details.addresses,
+  ]
     .join(' ')
     .toLowerCase()
   return query
@@ -197,11 +204,11 @@ function useColumns(
         id: 'group',
         header: t('common.group'),
         width: narrow ? '28%' : '15%',
-        sortValue: (row) => row.name,
+        sortValue: (row) => row.displayName,
         cell: (row) => (
           <>
             <Link href={groupPath(row.cluster.id, row.name)} className="name">
-              {row.name}
+              {row.displayName}
             </Link>
             <div className="quiet small narrow one-line">{getLocation(row)}</div>
           </>

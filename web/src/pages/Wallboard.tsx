@@ -100,7 +100,7 @@ function Tile({ row }: { row: GroupRow }) {
     <li className={classes.tile} data-health={condition} data-loud={condition === 'failed' || undefined}>
       <div className="row apart">
         <Link href={groupPath(cluster.id, row.name)} className={`name one-line ${classes.name}`}>
-          {row.name}
+          {row.displayName}
         </Link>
         <span className={classes.word}>
           <HealthIcon condition={condition} size={20} />

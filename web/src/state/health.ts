@@ -1,7 +1,9 @@
 // Pure functions that reduce the health of a group, node or cluster to one condition. Colors depend only on
 // the condition.
+
 import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
 import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
+import { displayName } from './displayName'
 import { type Cluster, isAccessDenied, isUnreachable, type Snapshot } from './snapshot'
 
 /** All conditions, worst first. Every list uses this order. */
@@ -65,6 +67,8 @@ export interface GroupRow {
   readonly key: string
   readonly cluster: { readonly id: string; readonly name: string }
   readonly name: string
+  /** The name that users see. `name` identifies the group in URLs and calls. */
+  readonly displayName: string
   readonly details: GroupNews
   readonly view: GroupView
   readonly condition: Condition
@@ -98,6 +102,7 @@ export function getGroupRows(snapshot: Snapshot): GroupRow[] {
           key: `${id}/${name}`,
           cluster: { id, name: cluster.name },
           name,
+          displayName: displayName(name, details.labels),
           details,
           view: details.view,
           condition,

@@ -16,6 +16,7 @@ import type { Cluster } from './snapshot'
 export interface Resource {
   readonly kind: string
   readonly name: string
+  readonly labels?: Readonly<Record<string, string>>
   readonly after: readonly string[]
   readonly status?: ResourceStatus
 }
@@ -71,6 +72,7 @@ function partitionObjects(
       result.resources.push({
         kind: toKindName(kind.case),
         name: metadata?.name ?? '',
+        labels: metadata?.labels,
         after: spec.after,
         status,
       })
