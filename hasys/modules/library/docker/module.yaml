@@ -7,7 +7,7 @@ about:
 include: [storage, cloud]
 parameters:
   - name: container
-    title: {en: "Container name; create the container on every server (docker create --restart=no --cgroup-parent NAME.slice --name NAME ...)", ko: "컨테이너 이름, 모든 서버에서 만들어 두십시오 (docker create --restart=no --cgroup-parent NAME.slice --name NAME ...)"}
+    title: {en: "Container name; create the container on every server (docker create --restart=no --cgroup-parent NAME.slice --name NAME ...)", ko: "컨테이너 이름, 모든 노드에서 만들어 두십시오 (docker create --restart=no --cgroup-parent NAME.slice --name NAME ...)"}
   - name: address
     type: address
     title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}

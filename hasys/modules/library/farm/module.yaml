@@ -2,7 +2,7 @@
 name: farm
 version: "2"
 proven: true
-title: {en: "Load-balanced service that runs on all servers", ko: "모든 서버에서 실행되는 부하 분산 서비스"}
+title: {en: "Load-balanced service that runs on all servers", ko: "모든 노드에서 실행되는 부하 분산 서비스"}
 include: [address-check]
 parameters:
   - name: unit

@@ -10,7 +10,7 @@ parameters:
   - name: settings
     type: path
     default: /etc/haproxy/haproxy.cfg
-    title: {en: "Configuration file to synchronize across all servers", ko: 모든 서버에 동기화할 설정 파일}
+    title: {en: "Configuration file to synchronize across all servers", ko: 모든 노드에 동기화할 설정 파일}
 needs:
   - test: [systemctl, cat, haproxy.service]
     else: "apt install haproxy"

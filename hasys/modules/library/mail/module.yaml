@@ -53,4 +53,4 @@ prepare:
     when: {postfix: postfix@-.service}
 notes:
   en: "System users are not replicated; keep them identical on all servers. With a shared disk or a volume, put the queue on it too (queue_directory in main.cf)."
-  ko: "시스템 사용자는 복제되지 않으므로 모든 서버에서 동일하게 유지하십시오. 디스크나 볼륨을 쓰면 큐도 그곳에 두십시오(main.cf의 queue_directory)."
+  ko: "시스템 사용자는 복제되지 않으므로 모든 노드에서 동일하게 유지하십시오. 디스크나 볼륨을 쓰면 큐도 그곳에 두십시오(main.cf의 queue_directory)."

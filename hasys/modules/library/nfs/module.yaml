@@ -35,4 +35,4 @@ prepare:
     when: {data: directory}
 notes:
   en: "Clients mount <address>:<folder>. A server can run only one NFS group at a time. hasys, not systemd, starts the NFS server on the group's Active node."
-  ko: "클라이언트는 <address>:<folder> 를 마운트합니다. 한 서버에는 이런 그룹을 하나만 둘 수 있습니다. NFS 서버는 systemd 서비스가 아니라 hasys가 그룹이 있는 서버에서 시작합니다."
+  ko: "클라이언트는 <address>:<folder> 를 마운트합니다. 한 노드에는 이런 그룹을 하나만 둘 수 있습니다. NFS 서버는 systemd 서비스가 아니라 hasys가 그룹이 있는 서버에서 시작합니다."

@@ -3,7 +3,7 @@ version: "3"
 title: {en: Oracle Database, ko: Oracle Database}
 about:
   en: "Based on Oracle's documentation; this module is untested. The parameter file and listener.ora must be the same on all servers, with the virtual IP in listener.ora."
-  ko: "Oracle 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 파라미터 파일과 listener.ora는 모든 서버에서 같아야 하고, listener.ora에는 대표 IP를 쓰십시오."
+  ko: "Oracle 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 파라미터 파일과 listener.ora는 모든 노드에서 같아야 하고, listener.ora에는 대표 IP를 쓰십시오."
 include: [storage, cloud, address-check]
 parameters:
   - name: address
@@ -12,7 +12,7 @@ parameters:
   - name: home
     type: path
     default: /opt/oracle/product/19c/dbhome_1
-    title: {en: Installation directory on every server, ko: 모든 서버의 설치 디렉터리}
+    title: {en: Installation directory on every server, ko: 모든 노드의 설치 디렉터리}
   - name: sid
     default: ORCL
     title: {en: Database name, ko: 데이터베이스 이름}
@@ -34,7 +34,7 @@ parameters:
     title: {en: Storage type, ko: 스토리지 유형}
     help:
       en: "volume: DRBD replicates a local disk between the servers (create it with 'hasys volume create'). disk: all servers share one disk (SAN)."
-      ko: "volume: DRBD가 서버 간에 로컬 디스크를 복제합니다('hasys volume create'로 만듭니다). disk: 모든 서버가 디스크 하나를 공유합니다(SAN)."
+      ko: "volume: DRBD가 노드 간에 로컬 디스크를 복제합니다('hasys volume create'로 만듭니다). disk: 모든 노드가 디스크 하나를 공유합니다(SAN)."
 needs:
   - test: [test, -d, <home>]
     else: the installation directory does not exist

@@ -5,7 +5,7 @@ title: {en: "Podman container with its volumes", ko: "Podman 컨테이너와 볼
 include: [storage, cloud]
 parameters:
   - name: container
-    title: {en: "Container name; create the container on every server (podman create --cgroups=disabled --name NAME ...)", ko: "컨테이너 이름, 모든 서버에서 만들어 두십시오 (podman create --cgroups=disabled --name NAME ...)"}
+    title: {en: "Container name; create the container on every server (podman create --cgroups=disabled --name NAME ...)", ko: "컨테이너 이름, 모든 노드에서 만들어 두십시오 (podman create --cgroups=disabled --name NAME ...)"}
   - name: address
     type: address
     title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}

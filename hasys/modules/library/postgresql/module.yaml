@@ -1,7 +1,7 @@
 name: postgresql
 version: "5"
 proven: true
-title: {en: PostgreSQL with a replica on every server, ko: 모든 서버에 데이터 사본이 있는 PostgreSQL}
+title: {en: PostgreSQL with a replica on every server, ko: 모든 노드에 데이터 사본이 있는 PostgreSQL}
 include: [storage, config, cloud, address-check]
 parameters:
   - name: address
@@ -34,8 +34,8 @@ parameters:
         copies: PostgreSQL streaming replication maintains a replica on every server; a standby takes over immediately.
         directory, volume, disk: hasys, DRBD or shared storage provides the files; the standby must start PostgreSQL during a failover.
       ko: |
-        copies: PostgreSQL 스트리밍 복제로 서버마다 사본을 유지하므로 대기 서버가 즉시 이어받습니다.
-        directory, volume, disk: hasys, DRBD 또는 공유 스토리지가 파일을 제공하며, 대기 서버는 장애 절체 때 PostgreSQL을 시작합니다.
+        copies: PostgreSQL 스트리밍 복제로 노드마다 사본을 유지하므로 보조 사본이 즉시 이어받습니다.
+        directory, volume, disk: hasys, DRBD 또는 공유 스토리지가 파일을 제공하며, 보조 사본은 장애 절체 때 PostgreSQL을 시작합니다.
   - name: alone
     type: choice
     when: {data: copies}

@@ -3,7 +3,7 @@ version: "4"
 title: {en: Redis or Valkey, ko: Redis 또는 Valkey}
 about:
   en: "What 'appendonly yes' has written is on the other server too. Without it a failover loses what came since the last snapshot."
-  ko: "'appendonly yes'로 기록된 것은 다른 서버에도 있습니다. 설정하지 않으면 장애 절체 때 마지막 스냅샷 이후의 내용을 잃습니다."
+  ko: "'appendonly yes'로 기록된 것은 다른 노드에도 있습니다. 설정하지 않으면 장애 절체 때 마지막 스냅샷 이후의 내용을 잃습니다."
 proven: true
 include: [storage, config, cloud, address-check]
 parameters:

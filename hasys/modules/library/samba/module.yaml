@@ -23,4 +23,4 @@ prepare:
   - run: [systemctl, enable, --now, smbd.service]
 notes:
   en: "Clients open \\\\<address>\\<group>-share. Users and passwords (smbpasswd) are not replicated; keep them identical on all servers."
-  ko: "클라이언트는 \\\\<address>\\<group>-share 로 엽니다. 사용자와 암호(smbpasswd)는 복제되지 않으므로 모든 서버에서 동일하게 유지하십시오."
+  ko: "클라이언트는 \\\\<address>\\<group>-share 로 엽니다. 사용자와 암호(smbpasswd)는 복제되지 않으므로 모든 노드에서 동일하게 유지하십시오."

@@ -3,7 +3,7 @@ version: "3"
 title: {en: Tibero, ko: Tibero}
 about:
   en: "Based on TmaxTibero's documentation; this module is untested. The .tip file and the licence must exist on all servers."
-  ko: "티맥스티베로 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. .tip 파일과 라이선스가 모든 서버에 있어야 합니다."
+  ko: "티맥스티베로 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. .tip 파일과 라이선스가 모든 노드에 있어야 합니다."
 include: [storage, cloud, address-check]
 parameters:
   - name: address
@@ -12,7 +12,7 @@ parameters:
   - name: home
     type: path
     default: /home/tibero/tibero7
-    title: {en: Installation directory on every server, ko: 모든 서버의 설치 디렉터리}
+    title: {en: Installation directory on every server, ko: 모든 노드의 설치 디렉터리}
   - name: sid
     default: tibero
     title: {en: Database name, ko: 데이터베이스 이름}
@@ -34,7 +34,7 @@ parameters:
     title: {en: Storage type, ko: 스토리지 유형}
     help:
       en: "volume: DRBD replicates a local disk between the servers (create it with 'hasys volume create'). disk: all servers share one disk (SAN)."
-      ko: "volume: DRBD가 서버 간에 로컬 디스크를 복제합니다('hasys volume create'로 만듭니다). disk: 모든 서버가 디스크 하나를 공유합니다(SAN)."
+      ko: "volume: DRBD가 노드 간에 로컬 디스크를 복제합니다('hasys volume create'로 만듭니다). disk: 모든 노드가 디스크 하나를 공유합니다(SAN)."
 needs:
   - test: [test, -d, <home>]
     else: the installation directory does not exist

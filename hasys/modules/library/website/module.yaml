@@ -18,7 +18,7 @@ parameters:
   - name: settings
     type: path
     optional: true
-    title: {en: "Configuration file to synchronize across all servers, for example /etc/nginx/sites-available/default", ko: "모든 서버에 동기화할 설정 파일, 예: /etc/nginx/sites-available/default"}
+    title: {en: "Configuration file to synchronize across all servers, for example /etc/nginx/sites-available/default", ko: "모든 노드에 동기화할 설정 파일, 예: /etc/nginx/sites-available/default"}
   - name: port
     type: port
     default: "80"

@@ -15,10 +15,10 @@ parameters:
         cd /sys/class/dmi/id && case "$(cat sys_vendor product_name chassis_asset_tag)" in
         *"Amazon EC2"*) echo aws ;; *"Google Compute Engine"*) echo google ;;
         *7783-7084-3265-9085-8269-3286-77*) echo azure ;; *) exit 1 ;; esac
-    title: {en: "Cloud provider that hosts the servers and the virtual IP", ko: "서버와 대표 IP가 있는 클라우드 공급자"}
+    title: {en: "Cloud provider that hosts the servers and the virtual IP", ko: "노드와 대표 IP가 있는 클라우드 공급자"}
   - name: cloud-servers
     when: {cloud: "aws,google,azure"}
-    title: {en: "Cloud network interface of each server (n1=...,n2=...)", ko: "각 서버의 클라우드 네트워크 인터페이스 (n1=...,n2=...)"}
+    title: {en: "Cloud network interface of each server (n1=...,n2=...)", ko: "각 노드의 클라우드 네트워크 인터페이스 (n1=...,n2=...)"}
     help:
       en: |
         aws: the network interface: n1=eni-0a1b2c,n2=eni-0d3e4f; both in one subnet.

@@ -14,17 +14,17 @@ parameters:
         volume: DRBD replicates a local disk between the servers. This is fastest; see 'hasys docs choosing' for a comparison.
         disk: all servers share one disk (SAN, iSCSI).
       ko: |
-        directory: hasys가 디렉터리를 모든 서버에 복제합니다. 다른 것은 필요 없습니다.
-        volume: DRBD가 서버 간에 로컬 디스크를 복제합니다. 가장 빠릅니다.
-        disk: 모든 서버가 디스크 하나를 공유합니다 (SAN, iSCSI).
+        directory: hasys가 디렉터리를 모든 노드에 복제합니다. 다른 것은 필요 없습니다.
+        volume: DRBD가 노드 간에 로컬 디스크를 복제합니다. 가장 빠릅니다.
+        disk: 모든 노드가 디스크 하나를 공유합니다 (SAN, iSCSI).
   - name: device
     type: path
     when: {data: "volume,disk"}
     find: [sh, -c, 'findmnt -nvo SOURCE -T "$0" | grep -E "^/dev/(drbd|mapper/mpath)"', <folder>]
-    title: {en: "Device path, identical on all servers (/dev/disk/by-id/..., /dev/sdb1, /dev/drbd0)", ko: "장치, 모든 서버에서 같은 경로 (/dev/disk/by-id/..., /dev/sdb1, /dev/drbd0)"}
+    title: {en: "Device path, identical on all servers (/dev/disk/by-id/..., /dev/sdb1, /dev/drbd0)", ko: "장치, 모든 노드에서 같은 경로 (/dev/disk/by-id/..., /dev/sdb1, /dev/drbd0)"}
     help:
       en: "For DRBD, use an empty disk or partition on each server. hasys creates the volume and moves the data onto it."
-      ko: "DRBD: 각 서버의 빈 디스크나 파티션. hasys가 볼륨을 만들고 데이터를 옮깁니다."
+      ko: "DRBD: 각 노드의 빈 디스크나 파티션. hasys가 볼륨을 만들고 데이터를 옮깁니다."
   - name: resource
     when: {data: volume}
     # Use the DRBD resource of the device. A volume that hasys creates is named after its step.
