@@ -16,6 +16,7 @@ from hasys.api.schema.kinds import KINDS, Ref, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.manager.group_name_redaction import Redactor
 from hasys.manager.history.search_index_tokenizer import PUBLIC_REASONS, visibility_scope
 from hasys.manager.v1 import manager_pb2 as pb
@@ -224,7 +225,7 @@ class ClusterState:
             obj = self._objects.get(Ref(member.kind, view.name, member.name))
             if obj is None:
                 continue
-            if member.kind == "VirtualIP":
+            if member.kind == "VirtualIP" and self._is_address_in_use(obj.virtual_ip.spec, view):
                 update.addresses.append(obj.virtual_ip.spec.address.partition("/")[0])
             body = unwrap_resource(obj)
             for node, replica in body.status.copies.items() if body is not None else ():
@@ -234,6 +235,12 @@ class ClusterState:
         if replication:
             set_prose(update, replication=replication)
         return update
+
+    def _is_address_in_use(self, spec: objects.VirtualIPSpec, view: api.GroupView) -> bool:
+        """Return whether the virtual IP belongs to a node that runs the group, or else to the primary site."""
+        nodes = {view.active, *(node for node, role in view.nodes.items() if role == "Active")} - {""}
+        nodes = nodes or {node.name for node in self.nodes() if node.site == self._view[1].home}
+        return not nodes or any(applies_to_node(spec, node) for node in nodes)
 
     def _has_stale_reports(self, node: api.NodeView) -> bool:
         """Return whether the node's last reports may be outdated: it is lost, or no leader receives its reports."""

@@ -86,3 +86,16 @@ def test_node_metrics_list_unmet_requirements_of_visible_groups_only() -> None:
     assert dict(metrics.unable) == {"web": visible}
     assert metrics.codes == encode_codes(visible)
     assert "payroll" not in str(update)
+
+
+@pytest.mark.parametrize(("active", "expected"), [("n1", "192.0.2.1"), ("dr1", "198.51.100.1"), ("", "192.0.2.1")])
+def test_address_of_another_site_is_not_listed(active: str, expected: str) -> None:
+    status = api.StatusResponse(nodes=[api.NodeView(name="n1"), api.NodeView(name="dr1", site="busan")])
+    group, cluster_state = status.groups.add(name="web", active=active), ClusterState()
+    for node, address in (("n1", "192.0.2.1/24"), ("dr1", "198.51.100.1/24")):
+        group.resources.add(kind="VirtualIP", name=node)
+        spec = objects.VirtualIPSpec(address=address, nodes=[node])
+        virtual_ip = objects.VirtualIP(metadata=objects.Metadata(name=node, group="web"), spec=spec)
+        _add_objects(cluster_state, objects.Object(virtual_ip=virtual_ip))
+    cluster_state.apply_status(status)
+    assert list(cluster_state.groups()[0].addresses) == [expected]
