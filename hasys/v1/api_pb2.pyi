@@ -2765,7 +2765,7 @@ class GroupForecast(_message.Message):
 
     @_builtins.property
     def expected(self) -> _duration_pb2.Duration:
-        """The expected outage, taken from the previous one. Absent if there was none."""
+        """The expected outage, taken from the last move or else the last start, if any."""
 
     @_builtins.property
     def longest(self) -> _duration_pb2.Duration:

@@ -19,6 +19,7 @@ from hasys.model.errors import NotFound, Unavailable
 from hasys.model.placement_records import OperationState
 from hasys.placement import node_selection, pre_switchover_sync, what_if
 from hasys.store.leader.cluster_status_builder import StatusBuilder
+from hasys.store.leader.max_start_duration import max_start_duration
 from hasys.store.leader.placement_input_conversion import operation_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
@@ -122,7 +123,8 @@ class WhatIfService:
     async def _add_group_predictions(
         self, response: api.WhatIfResponse, view: ClusterView, outcomes: Mapping[str, what_if.Prediction]
     ) -> None:
-        durations = last_move_durations(obj.event for obj in reversed(self._machine.list("Event"))) if outcomes else {}
+        events = [obj.event for obj in reversed(self._machine.list("Event"))] if outcomes else []
+        durations, starts = last_move_durations(events), last_start_durations(events)
         for name, outcome in sorted(outcomes.items()):
             await asyncio.sleep(0)  # there may be many groups
             group = view.groups[name]
@@ -147,10 +149,19 @@ class WhatIfService:
             if outcome.node in ("", outcome.current_node):
                 continue
             set_prose(entry, differences=group.differences.get(outcome.node, ""))
+            longest = self._max_move_duration(group, outcome, view)
             if (name, outcome.is_graceful) in durations:
                 entry.expected.CopyFrom(duration(durations[name, outcome.is_graceful]))
-            if (longest := self._max_move_duration(group, outcome, view)) < math.inf:
+            elif name in starts and longest < math.inf:
+                # Before its first move of this kind, a group needs about as long as for its last start.
+                takeover = 0.0 if outcome.is_graceful else self._takeover_time(group, view)
+                entry.expected.CopyFrom(duration(round(min(takeover + starts[name], longest), 3)))
+            if longest < math.inf:
                 entry.longest.CopyFrom(duration(round(longest, 3)))
+
+    def _takeover_time(self, group: Group, view: ClusterView) -> float:
+        """Return the seconds from the loss of the group's node until its resources may start elsewhere."""
+        return self._status.loss_bound(group, view) - max_start_duration(self._machine.members_of(group.name))
 
     def _max_move_duration(self, group: Group, outcome: what_if.Prediction, view: ClusterView) -> float:
         """Return the upper bound, in seconds, that the settings put on the predicted move of a group."""
@@ -176,3 +187,15 @@ def last_move_durations(newest_first: Iterable[pb.Event]) -> dict[tuple[str, boo
             detection = seconds(event.duration) if event.reason == _FAILOVER else 0.0
             durations.setdefault((group, event.reason == _MOVE), detection + start_durations[group, event.epoch])
     return durations
+
+
+def last_start_durations(newest_first: Iterable[pb.Event]) -> dict[str, float]:
+    """Return the seconds that each group took for its last start."""
+    epochs: dict[str, int] = {}
+    durations: dict[str, float] = {}
+    for event in newest_first:
+        group = event.regarding.name
+        # Only the first event of an epoch is a start. The later ones follow a degraded phase.
+        if event.reason == "GroupRunning" and epochs.setdefault(group, event.epoch) == event.epoch:
+            durations[group] = seconds(event.duration)
+    return {group: elapsed for group, elapsed in durations.items() if elapsed}

@@ -39,8 +39,8 @@ def what_if(node: str, interface: str, site: bool, output: str) -> None:
 
     Without NODE, each node is considered in turn. The command changes nothing.
 
-    EXPECTED is the duration of the outage, estimated from the last one. AT MOST is the upper bound that follows from
-    the settings.
+    EXPECTED is the duration of the outage, estimated from the last move or start. AT MOST is the upper bound that
+    follows from the settings.
 
     To predict the effect of an operation, use its --dry-run option: hasys switchover GROUP --dry-run.
     """

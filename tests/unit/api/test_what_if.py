@@ -10,7 +10,7 @@ from hasys.api.client.caller_certificate_identity import ADMIN, Caller
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
-from hasys.api.server.what_if_service import WhatIfService, last_move_durations
+from hasys.api.server.what_if_service import WhatIfService, last_move_durations, last_start_durations
 from hasys.model.errors import NotFound
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.cluster_status_builder import StatusBuilder
@@ -123,3 +123,11 @@ async def test_expected_duration_is_that_of_last_move_of_same_kind() -> None:
         event("FailoverStarted", 6, 9, "db"),
     ]  # fmt: skip
     assert last_move_durations(reversed(oldest_first)) == pytest.approx({("web", False): 1.2, ("web", True): 2.0})
+
+
+async def test_last_start_is_the_first_running_event_of_the_newest_epoch() -> None:
+    oldest_first = [
+        event("GroupRunning", 1, 9), event("GroupRunning", 2, 1.5), event("GroupDegraded", 2, 0),
+        event("GroupRunning", 2, 300), event("GroupRunning", 1, 0, "db"),
+    ]  # fmt: skip
+    assert last_start_durations(reversed(oldest_first)) == {"web": 1.5}
