@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 
 from rich.console import Group as Stack
@@ -39,6 +40,12 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import operation_name
 
 NOT_REDUNDANT = msg("status_view.not_redundant", "not redundant")
+_EXPLAINED_BOUND_SECONDS = 10
+"""A bound of this length consists mostly of timeouts, so it says little about the usual duration of a failover."""
+_BOUND_NOTE = msg(
+    "status_view.bound_note",
+    "BOUND is the limit that the timeouts put on a failover; 'hasys what-if NODE' shows the expected time.",
+)
 PROCESS_COLUMNS = ("PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY")
 
 
@@ -67,6 +74,8 @@ def render_status(
         rows = [row for group in status.groups for row in _group_rows(group, time_formatter)]
         columns = ("GROUP", "PHASE", "ACTIVE", "STANDBY", "FAILOVER", "BOUND", "REASON")
         parts += [make_table(columns, rows, optional=("FAILOVER",))]
+        if any(seconds(group.failover_bound) >= _EXPLAINED_BOUND_SECONDS for group in status.groups):
+            parts += [_translated_text(_BOUND_NOTE, style="dim")]
     else:
         placeholder = (
             msg("status_view.no_groups_yet", "no groups yet; create one with 'hasys protect UNIT'")
@@ -245,6 +254,15 @@ def format_maintenance(view: api.GroupView | api.NodeView) -> str:
     return msg("status_view.maintenance", "in maintenance mode, {cause}", cause=cause) if cause else ""
 
 
+def _format_group_bound(group: api.GroupView) -> str:
+    """Return the group's failover bound, or "-". A long bound is rounded up to seconds, as in ``10m7s``."""
+    bound = seconds(group.failover_bound)
+    if bound < _EXPLAINED_BOUND_SECONDS:
+        return format_failover_bound(group) or "-"
+    minutes, rest = divmod(math.ceil(bound), 60)
+    return (f"{minutes}m" if minutes else "") + (f"{rest}s" if rest else "")
+
+
 def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable[list[str | Text]]:
     standby = ", ".join(sorted(name for name, role in group.nodes.items() if role == "Standby"))
     serving = [name for name, role in sorted(group.nodes.items()) if role == "Active"]
@@ -260,7 +278,7 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
         Text((translate(active) if group.seats else active) or "-"),
         Text(standby or "-"),
         mode,
-        Text(format_failover_bound(group) or "-"),
+        Text(_format_group_bound(group)),
         Text(_group_reason_cell(group, time_formatter), "" if group.redundant else "yellow"),
     ]
     if group.seats:

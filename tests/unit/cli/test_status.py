@@ -216,3 +216,12 @@ def test_empty_cluster_suggests_a_module_only_when_it_has_quorum(hasys: Run, clu
     assert has_message(hasys("status").stdout, "status_view.no_groups_known")
     cluster.view.cluster.quorum = True
     assert has_message(hasys("status").stdout, "status_view.no_groups_yet")
+
+
+def test_long_failover_bound_is_rounded_and_explained(hasys: Run, cluster: FakeCluster) -> None:
+    cluster.view = contract_view()
+    assert not has_message(hasys("status").stdout, "status_view.bound_note")
+    cluster.view.groups[0].failover_bound.FromMilliseconds(606_201)
+    output = hasys("status").stdout
+    assert ("10m7s" in output, has_message(output, "status_view.bound_note")) == (True, True)
+    assert json.loads(hasys("status", "-o", "json").stdout)["groups"][0]["failoverBound"] == "606.201s"
