@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -64,7 +65,7 @@ def expose_entry_data_path(entry: QuarantineEntry) -> Iterator[Path]:
         os.close(cwd_fd)
 
 
-def export_entry(entry: QuarantineEntry, target: Path) -> None:
+def export_entry(entry: QuarantineEntry, target: Path, *, as_archive: bool = False) -> None:
     """Copy the data of an entry to the absolute path ``target``, which must not exist. Raises :class:`Refused`."""
     for path in (target, target.with_name(f"{target.name}.partial")):
         if os.path.lexists(path):
@@ -97,4 +98,22 @@ def export_entry(entry: QuarantineEntry, target: Path) -> None:
                     size=format_bytes(disk_usage(data)),
                 )
             )
-        copy_tree(data, target)
+        if as_archive:
+            _write_archive(data, entry.id, target)
+        else:
+            copy_tree(data, target)
+
+
+def _write_archive(data: Path, name: str, target: Path) -> None:
+    """Write ``data`` under ``name`` to a tar file that only its owner can read and that appears only when complete."""
+    partial = target.with_name(f"{target.name}.partial")
+    partial.touch(mode=0o600, exist_ok=False)
+    try:
+        with partial.open("wb") as file:
+            with tarfile.open(fileobj=file, mode="w:gz", compresslevel=1) as archive:
+                archive.add(data, name)
+            file.flush()
+            os.fsync(file.fileno())
+        partial.rename(target)
+    finally:
+        partial.unlink(missing_ok=True)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.protobuf_time_conversion import seconds
-from hasys.config import NodeConfig
+from hasys.config import CONFIG_VARIABLE, NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -42,7 +42,10 @@ class TakeoverPlan:
 
 def load_recovering_member(path: Path | None) -> NodeConfig:
     """Return the configuration of the local member. Raise :class:`Refused` unless it can start a takeover."""
-    members = [load(path)] if path is not None else load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
+    if explicit := path or os.environ.get(CONFIG_VARIABLE):
+        members = [load(Path(explicit))]
+    else:
+        members = load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
     if len(members) != 1:
         raise Refused(
             msg(

@@ -152,11 +152,12 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
 @quarantine.command()
 @click.argument("entry_id", metavar="ID")
 @click.argument("target", type=click.Path(path_type=Path), metavar="PATH")
+@click.option("--archive", is_flag=True, help="Write PATH as a compressed tar file.")
 @_config_option
-def export(entry_id: str, target: Path, config: Path | None) -> None:
+def export(entry_id: str, target: Path, archive: bool, config: Path | None) -> None:
     """Copy an entry to PATH, which must not exist, with owners and modes. The entry stays."""
     entry, target = open_quarantine_index(config).get(entry_id), target.absolute()
-    export_entry(entry, target)
+    export_entry(entry, target, as_archive=archive)
     print_message(msg("cli_quarantine.exported", "entry {id} was copied to {target}", id=entry.id, target=target))
 
 

@@ -55,10 +55,11 @@ def site() -> None:
     help="Confirm that the other sites are powered off, instead of waiting until they have been unreachable "
     "for 10 minutes.",
 )
+@click.option("--dry-run", is_flag=True, help="Show where each group would start and what it would lose.")
 @_YES_OPTION
 @timeout_option("1m", "for this site to take over")
 @context_option
-def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) -> None:
+def recover(path: Path | None, others_are_off: bool, dry_run: bool, yes: bool, timeout: float) -> None:
     """Make this site take over after the primary site is lost.
 
     Run this command as root on a member at the site that is to take over. The site starts with all data that was
@@ -81,6 +82,8 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
     for group in group_forecasts:
         line = concat("  ", group.group, " ", group.text)
         echo(line, err=True)
+    if dry_run:
+        return
     if not yes:
         click.confirm(
             translate(msg("cli_site.confirm_takeover", "Let {site} take over", site=site_name), err=True),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import tarfile
 
 import pytest
 
@@ -47,6 +48,15 @@ def test_export_copies_the_data_and_overwrites_nothing(hasys, entry, tmp_path):
     exported.write_text("corrected")
     assert hasys("quarantine", "export", entry.id, tmp_path / "out").exit_code == 1
     assert (exported.read_text(), entry.location.exists()) == ("corrected", True)
+
+
+def test_export_writes_a_private_archive(hasys, entry, tmp_path):
+    target = tmp_path / "out.tar.gz"
+    assert hasys("quarantine", "export", entry.id, target, "--archive").exit_code == 0
+    with tarfile.open(target) as archive:
+        assert archive.extractfile(f"{entry.id}/orders/2026/송장.txt").read() == b"invoice"
+    assert target.stat().st_mode & 0o077 == 0
+    assert hasys("quarantine", "export", entry.id, target, "--archive").exit_code == 1
 
 
 def test_delete_needs_a_confirmation_and_valid_ids(hasys, entry):

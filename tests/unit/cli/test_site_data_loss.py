@@ -99,3 +99,6 @@ def test_recover_prints_only_the_loss_time_of_the_replica(monkeypatch: pytest.Mo
     monkeypatch.setattr(site, "execute_takeover", lambda *_: None)
     result = CliRunner().invoke(site.recover, ["--yes"], catch_exceptions=False)
     assert re.findall(r"\d\d:\d\d:\d\d", result.output) == ["00:01:00"]
+    monkeypatch.setattr(site, "execute_takeover", lambda *_: pytest.fail("a dry run must not take over"))
+    dry_run = CliRunner().invoke(site.recover, ["--dry-run", "--yes"], catch_exceptions=False)
+    assert (dry_run.exit_code, "00:01:00" in dry_run.output) == (0, True)

@@ -41,6 +41,8 @@ _LSN = re.compile(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}")
 @click.option("--on", "node", type=NODE, default="", metavar="NODE", help="Node to restore on. Default: the Active.")
 @click.option("--accept-loss", is_flag=True, help="Restore although no node with an in-sync replica is available.")
 @click.option("--dry-run", is_flag=True, help="Recover the backup, report the result, and discard it.")
+@click.option("--prepare", is_flag=True,
+              help="Recover the backup and report the result. A later restore to the same target uses it.")  # fmt: skip
 @click.option("--cancel", is_flag=True, help="Cancel an unfinished restore and delete its files.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @output_option("table", "json")
@@ -56,6 +58,7 @@ def restore(
     node: str,
     accept_loss: bool,
     dry_run: bool,
+    prepare: bool,
     cancel: bool,
     yes: bool,
     output: str,
@@ -88,11 +91,11 @@ def restore(
     result = _prepare(job)
     if dry_run:
         run_with_client(job.discard)
-    else:
+    elif not prepare:
         if not yes:
             _confirm(job)
         result = _install(job, result)
-    _print_result(job, result, output, is_installed=not dry_run)
+    _print_result(job, result, output, is_installed=not (dry_run or prepare))
 
 
 class _ProgressPrinter:
