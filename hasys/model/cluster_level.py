@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+ADMIN_CEILING = 24
+"""A web manager can have the ceiling Administrator. Older members treat that ceiling as Editor."""
 POLICY_CHANGES = 23
 """A two-node cluster can change its policy, and can gain or lose a third voter."""
 POSTGRESQL_OPERATIONS = 21
@@ -64,7 +66,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = POLICY_CHANGES
+HIGHEST_FEATURE_LEVEL = ADMIN_CEILING
 """The highest level of a feature or an operation type in this module."""
 
 

@@ -16,6 +16,8 @@ class Code(StrEnum):
     """In ``Fault.code``: the value may be valid, but only an administrator can write it."""
     NOT_A_MEMBER = "NotAMember"
     """In the trailer ``hasys-reason``: the calling node has been removed from the cluster."""
+    ELEVATION_REQUIRED = "ElevationRequired"
+    """In the trailer ``hasys-reason``: the call would be allowed if the manager marked it as elevated."""
     UNKNOWN_KIND = "UnknownKind"
     """In the trailer ``hasys-reason``, followed by ``/KIND``: the server does not know this kind of object."""
 

@@ -2093,7 +2093,7 @@ class GroupView(_message.Message):
     """With `held_by`: an operator forced the group to run. If false, a two-node policy or a remaining lease permits it."""
     role: _builtins.str
     """The caller's role in this group: Viewer | Operator | Editor | Administrator. Absent if the caller has an
-    administrator's certificate.
+    administrator's certificate. A manager's user is reported as Administrator even if the call is not elevated.
     """
     codes: _builtins.str
     """For translation. See the option `prose`."""

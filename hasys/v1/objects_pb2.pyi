@@ -5102,7 +5102,7 @@ class ManagerSpec(_message.Message):
     CEILING_FIELD_NUMBER: _builtins.int
     CERTIFICATE_FIELD_NUMBER: _builtins.int
     ceiling: Global___Access.Role.ValueType
-    """The highest role that any user has through this manager: Viewer, Operator or Editor."""
+    """The highest role that any user has through this manager. With Administrator, the manager's machine can run commands as root on the nodes."""
     certificate: _builtins.str
     """The fingerprint of the manager's certificate. Any other certificate is rejected."""
     def __init__(

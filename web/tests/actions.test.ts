@@ -93,6 +93,7 @@ test('every action has an equivalent command', () => {
 test('permissions follow from the role, and an administrator certificate needs no role', () => {
   expect(getPermissions('Viewer')).toEqual({ operate: false, edit: false, administer: false })
   expect(getPermissions('Operator')).toEqual({ operate: true, edit: false, administer: false })
-  expect(getPermissions('').administer).toBe(true)
+  expect(getPermissions('Administrator').administer).toBe(true)
+  expect(getPermissions('').operate).toBe(false)
   expect(getPermissions(undefined).operate).toBe(false)
 })

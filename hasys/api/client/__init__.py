@@ -56,13 +56,14 @@ class Client(ServerPool):
     async def __aexit__(self, *error: object) -> None:
         await self.close()
 
-    def on_behalf(self, name: str, groups: Iterable[str] = ()) -> Client:
+    def on_behalf(self, name: str, groups: Iterable[str] = (), *, elevated: bool = False) -> Client:
         """Return a client that shares these connections and acts on behalf of a user.
 
-        ``groups`` are the user's groups in a directory service. This requires a manager's certificate. The call is
-        cheap, so create one client per request. Raise ``Invalid`` for a name that spans several lines.
+        ``groups`` are the user's groups in a directory service, and ``elevated`` states that the user has just
+        confirmed their identity. This requires a manager's certificate. The call is cheap, so create one client per
+        request. Raise ``Invalid`` for a name that spans several lines.
         """
-        return self.with_metadata(((ON_BEHALF_KEY, validated_user(name, groups).encode()),))
+        return self.with_metadata(((ON_BEHALF_KEY, validated_user(name, groups, elevated=elevated).encode()),))
 
     # ------------------------------------------------------------ Resources
     async def apply(

@@ -94,8 +94,11 @@ class Caller:
 
     @classmethod
     def from_author(cls, author: pb.Author) -> Caller:
-        """Restore the caller that :meth:`to_author` described."""
-        user = UserIdentity(author.person, tuple(author.directory_groups)) if author.person else None
+        """Restore the caller that :meth:`to_author` described.
+
+        The user counts as elevated, because an operation that needs elevation is only stored if its request had it.
+        """
+        user = UserIdentity(author.person, tuple(author.directory_groups), elevated=True) if author.person else None
         return cls(author.role, author.name, user=user, certificate=author.certificate)
 
     @property

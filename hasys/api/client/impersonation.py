@@ -13,7 +13,7 @@ from hasys.model.coded_messages import msg
 ON_BEHALF_KEY = "hasys-on-behalf"
 """The metadata key whose value looks like ``{"person": "kim", "groups": ["operators"]}``.
 
-JSON escapes keep any name in ASCII. Older servers ignore the key.
+JSON escapes keep any name in ASCII. Older servers ignore the key. An elevated call adds ``"elevated": true``.
 """
 
 MAX_VALUE_BYTES = 16 * 1024
@@ -27,10 +27,13 @@ class UserIdentity:
     name: str
     groups: tuple[str, ...] = ()
     """The user's groups in a directory service."""
+    elevated: bool = False
+    """Whether the user has just confirmed their identity. A manager's user is an administrator only in such a call."""
 
     def encode(self) -> str:
         """Return the metadata value. Raise ``Invalid`` if it is too large for a server to accept."""
-        value = json.dumps({"person": self.name, "groups": self.groups}, separators=(",", ":"))
+        fields = {"person": self.name, "groups": self.groups, **({"elevated": True} if self.elevated else {})}
+        value = json.dumps(fields, separators=(",", ":"))
         if len(value) > MAX_VALUE_BYTES:
             raise Invalid(
                 (),
@@ -44,9 +47,9 @@ class UserIdentity:
         return value
 
 
-def validated_user(name: str, groups: Iterable[str] = ()) -> UserIdentity:
+def validated_user(name: str, groups: Iterable[str] = (), *, elevated: bool = False) -> UserIdentity:
     """Return the user with this name and groups. Raise ``Invalid`` for a name that could not be shown unaltered."""
-    user = UserIdentity(name, tuple(groups))
+    user = UserIdentity(name, tuple(groups), elevated)
     for value in (user.name, *user.groups):
         if error := string_formats.check_user_name(value):
             raise Invalid((), error)
@@ -73,4 +76,4 @@ def decode_user(value: str | bytes) -> UserIdentity:
     groups: Sequence[object] = data.get("groups", [])
     if not isinstance(groups, list) or not all(isinstance(group, str) for group in groups):
         raise error
-    return validated_user(data["person"], groups)
+    return validated_user(data["person"], groups, elevated=data.get("elevated") is True)

@@ -86,6 +86,10 @@ class NotAMember(Denied):
     """The calling node has a valid certificate but has been removed from the cluster."""
 
 
+class ElevationRequired(Denied):
+    """The call of a manager's user needs the Administrator role, which applies only if the call is elevated."""
+
+
 class TooLarge(Refused):
     """A limit was exceeded. The message says which."""
 
@@ -135,6 +139,8 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
         trailing.append((REASON, f"{Code.UNKNOWN_KIND}/{quote(error.kind)}"))
     if isinstance(error, NotAMember):
         trailing.append((REASON, Code.NOT_A_MEMBER.value))
+    if isinstance(error, ElevationRequired):
+        trailing.append((REASON, Code.ELEVATION_REQUIRED.value))
     return code, str.__str__(text), tuple(trailing)  # gRPC rejects a subclass of ``str`` as the status text.
 
 
@@ -166,6 +172,8 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
     match code:
         case grpc.StatusCode.PERMISSION_DENIED if reason == Code.NOT_A_MEMBER:
             return NotAMember(text)
+        case grpc.StatusCode.PERMISSION_DENIED if reason == Code.ELEVATION_REQUIRED:
+            return ElevationRequired(text)
         case grpc.StatusCode.INVALID_ARGUMENT if reason == Code.UNKNOWN_KIND and FAULTS not in trailing:
             return UnknownKind(unquote(argument), text)
         case grpc.StatusCode.INVALID_ARGUMENT:

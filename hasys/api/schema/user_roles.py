@@ -16,6 +16,9 @@ from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
 from hasys.v1 import objects_pb2 as pb
 
+MANAGER_GROUP_PREFIX = "hasys:manager:"
+"""The prefix of the directory groups that a web manager defines itself, and never takes from a directory service."""
+
 
 class Role(IntEnum):
     """A user's role in a group. Each role includes the permissions of the roles before it."""
@@ -38,6 +41,8 @@ class Permissions:
     """The role in all groups and for objects that belong to no group."""
     group_roles: Mapping[str, Role] = field(default_factory=dict)
     """Additional roles in specific groups."""
+    can_elevate: bool = False
+    """Whether the user is an Editor only because the manager did not mark the call as elevated."""
 
     def role_in_group(self, name: str) -> Role:
         """Return the role in a group, which need not exist. An empty name stands for objects outside any group."""
@@ -49,6 +54,11 @@ class Permissions:
     @property
     def highest_role(self) -> Role:
         return max(self.global_role, *self.group_roles.values(), Role.NOBODY)
+
+
+def manager_administrators_group(manager: str) -> str:
+    """Return the directory group in which a web manager reports its own administrators."""
+    return f"{MANAGER_GROUP_PREFIX}{manager}:administrators"
 
 
 def access_applies_to_user(access: pb.Access, user: str, directory_groups: Collection[str] = ()) -> bool:
@@ -78,18 +88,9 @@ def compute_permissions(
     return Permissions(global_role, group_roles)
 
 
-def check(message: pb.Access | pb.Manager) -> Iterator[Problem]:
-    """Yield the cross-field problems of an Access or a Manager whose individual fields are valid."""
-    if isinstance(message, pb.Manager):
-        if message.spec.ceiling == pb.Access.Administrator:
-            yield (
-                "spec.ceiling",
-                msg(
-                    "validation.manager_ceiling",
-                    "the highest role for a manager is Editor: administrators must use the command line",
-                ),
-            )
-    elif message.spec.role == pb.Access.Administrator and (message.spec.groups or message.spec.labels):
+def check(message: pb.Access) -> Iterator[Problem]:
+    """Yield the cross-field problems of an Access whose individual fields are valid."""
+    if message.spec.role == pb.Access.Administrator and (message.spec.groups or message.spec.labels):
         yield (
             "spec.role",
             msg(

@@ -113,7 +113,7 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[field_rules.Proble
             requested_timing(message.spec)
         except InvalidTiming as e:
             yield f"spec.{e.field}", str(e)
-    elif isinstance(message, pb.Access | pb.Manager):
+    elif isinstance(message, pb.Access):
         yield from user_roles.check(message)
     elif isinstance(message, pb.Fencing):
         for option in message.spec.options:

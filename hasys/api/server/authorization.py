@@ -16,7 +16,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from hasys.api.client.caller_certificate_identity import ADMIN, MANAGER, NODE, Caller
-from hasys.api.schema.errors import Denied, Fault, Invalid, Relist
+from hasys.api.schema.errors import Denied, ElevationRequired, Fault, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref, copy_object, kind_of, ref_of, unwrap
 from hasys.api.schema.operation_validation import MAINTENANCE_TYPES, drilled_groups
 from hasys.api.schema.protobuf_time_conversion import now
@@ -70,7 +70,7 @@ class Authorizer:
             response_filter = self._authorize(name, request, call.caller)
             call.caller = replace(call.caller, authorized=True)
             if response_filter.permissions.global_role >= Role.ADMINISTRATOR:
-                return await serve(request, call)
+                return response_filter.apply(await serve(request, call))
             try:
                 return _truncate_to_request_limit(
                     response_filter.apply(await serve(_without_limit(request), call)), request
@@ -123,8 +123,7 @@ class Authorizer:
                 response, next_response = next_response.result(), None
                 if response is None:
                     return
-                if response_filter.permissions.global_role < Role.ADMINISTRATOR:
-                    response = response_filter.apply(response)
+                response = response_filter.apply(response)
                 if not is_watch or response.changes or response.missed_events:
                     yield response
         except HasysError as e:
@@ -148,6 +147,18 @@ class Authorizer:
             raise self._build_denied_error(rule, caller, "")
         return True
 
+    def is_administrator(self, caller: Caller) -> bool:
+        """Return whether the caller has an administrator's permissions in this call.
+
+        Raise :class:`ElevationRequired` if only the elevation is missing, and :class:`Denied` if there is no role.
+        """
+        if _bypasses_authorizer(caller):
+            return caller.role == ADMIN
+        permissions = self._accesses.permissions_of(caller)
+        if permissions.can_elevate:
+            raise elevation_required(caller)
+        return permissions.global_role is Role.ADMINISTRATOR
+
     def operation_denial_reason(self, operation: pb.Operation) -> str:
         """Return why the operation's requester is no longer authorized for it, or "" if they still are."""
         try:
@@ -162,11 +173,21 @@ class Authorizer:
         """Check the caller's permissions for the request, and return the filter for its response.
 
         Raise :class:`Denied` if the role is insufficient, and ``Invalid`` for fields that only administrators may
-        write. Raise ``NotFound`` for a group that the caller cannot view, whether or not it exists.
+        write. Raise ``NotFound`` for a group that the caller cannot view, whether or not it exists. Raise
+        :class:`ElevationRequired` instead if the same call would be allowed with elevation.
         """
         permissions = self._accesses.permissions_of(caller)
         if caller.role == MANAGER and is_live_call:
             self._refresh_manager_last_seen(caller.name)
+        try:
+            self._check_request(name, request, caller, permissions)
+        except (Denied, Invalid):
+            if permissions.can_elevate:
+                raise elevation_required(caller) from None
+            raise
+        return ResponseFilter(caller, permissions, self._machine)
+
+    def _check_request(self, name: str, request: Message, caller: Caller, permissions: Permissions) -> None:
         for subject, groups in self._permission_subjects(name, request):
             rule = rule_of(name, subject)
             if rule.scope is Scope.ONE:
@@ -190,7 +211,6 @@ class Authorizer:
                 monitor = requested_monitor(request)
                 if problems := list(check_editor_changes(monitor, self._machine.get(ref_of(monitor)), permissions, ())):
                     raise Invalid(problems)
-        return ResponseFilter(caller, permissions, self._machine)
 
     def _build_denied_error(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
         if not self._accesses.cluster_supports_roles:
@@ -300,6 +320,16 @@ class Authorizer:
         call = CallContext(Caller(MANAGER, obj.manager.metadata.name), None)
         with contextlib.suppress(HasysError):  # the next call tries again
             await self._writer.write(call, [store_pb2.Mutation(put_status=obj)])
+
+
+def elevation_required(caller: Caller) -> ElevationRequired:
+    return ElevationRequired(
+        msg(
+            "authorization.elevation_required",
+            "{actor} must confirm their identity to act as an administrator",
+            actor=caller.actor,
+        )
+    )
 
 
 def _bypasses_authorizer(caller: Caller) -> bool:

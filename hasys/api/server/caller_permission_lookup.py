@@ -60,6 +60,8 @@ class AccessIndex:
                     actor=caller.actor,
                 )
             )
+        if caller.role == MANAGER and permissions.global_role is Role.ADMINISTRATOR and not user.elevated:
+            return Permissions(Role.EDITOR, can_elevate=True)
         return permissions
 
     def _manager_max_role(self, caller: Caller) -> Role:
@@ -89,7 +91,7 @@ class AccessIndex:
                     advice=hint,
                 )
             )
-        return min(Role(manager.spec.ceiling), Role.EDITOR)
+        return Role(manager.spec.ceiling)
 
     def role_granting_label_keys(self) -> frozenset[str]:
         """Return the label keys through which any Access grants a role."""

@@ -501,6 +501,8 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
             return msg("feature.monitor_at_virtual_ip", "a monitor with atVirtualIP"), cluster_level.ROUTINE_OPERATIONS
         case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:
             return msg("feature.monitor", "this monitor"), cluster_level.PREFERENCES
+        case "Manager" if obj.manager.spec.ceiling == pb.Access.Administrator:
+            return msg("feature.admin_ceiling", "the ceiling admin"), cluster_level.ADMIN_CEILING
         case "Group" if obj.group.spec.drill.from_backup:
             return msg("feature.backup_drill", "a drill from a backup"), cluster_level.POSTGRESQL_OPERATIONS
         case "Group" if obj.group.spec.HasField("drill"):

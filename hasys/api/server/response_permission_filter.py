@@ -45,6 +45,8 @@ class ResponseFilter:
 
         Raise ``NotFound`` if nothing remains, and :class:`Denied` for a response type that has no filter.
         """
+        if self.permissions.global_role >= Role.ADMINISTRATOR and not isinstance(response, api.StatusResponse):
+            return response  # A status still needs the caller's roles.
         filter_function = _FILTERS.get(type(response))
         if filter_function is None:
             raise Denied(
@@ -77,6 +79,10 @@ class ResponseFilter:
             ):
                 return True
         return self.permissions.can_view(group_of(obj))
+
+    def reported_role(self, group: str = "") -> str:
+        """Return the caller's role for display, which includes a role that still needs elevation."""
+        return str(Role.ADMINISTRATOR if self.permissions.can_elevate else self.permissions.role_in_group(group))
 
     def redact_object(self, obj: pb.Object) -> pb.Object:
         """Return a visible object without the fields that could reveal hidden groups."""
@@ -181,11 +187,11 @@ def _filter_status(response_filter: ResponseFilter, response: api.StatusResponse
         gone_groups=[name for name in response.gone_groups if response_filter.permissions.can_view(name)],
     )  # fmt: skip
     if response_filter.permissions.global_role >= Role.VIEWER:
-        filtered.cluster.role = str(response_filter.permissions.global_role)
+        filtered.cluster.role = response_filter.reported_role()
     for group in response.groups:
         if response_filter.permissions.can_view(group.name):
             filtered.groups.append(group)
-            filtered.groups[-1].role = str(response_filter.permissions.role_in_group(group.name))
+            filtered.groups[-1].role = response_filter.reported_role(group.name)
     filtered.nodes.extend(response.nodes)
     for node in filtered.nodes:
         response_filter.redact_fields(node, "message", "maintenance")

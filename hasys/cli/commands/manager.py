@@ -24,6 +24,7 @@ def manager() -> None:
 
 
 for _command in (
+    manager_enrollment.change_ceiling,
     manager_enrollment.invite,
     manager_enrollment.join,
     manager_enrollment.list_,

@@ -1,4 +1,4 @@
-"""The ``hasys manager invite``, ``list``, ``revoke`` and ``join`` commands, which enroll web managers in a cluster."""
+"""The ``hasys manager invite``, ``ceiling``, ``list``, ``revoke`` and ``join`` commands, which enroll web managers."""
 
 from __future__ import annotations
 
@@ -10,27 +10,36 @@ from pathlib import Path
 
 import click
 
-from hasys.api.schema.kinds import KINDS, Ref, wrap
+from hasys.api.schema.kinds import KINDS, Ref, ref_of
 from hasys.api.schema.protobuf_time_conversion import format_time
-from hasys.api.schema.user_roles import Role
+from hasys.api.schema.user_roles import Role, manager_administrators_group
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.join_token_output import JOIN_PORT_OPTION
+from hasys.cli.manager_rights import (
+    CEILING_CHOICE,
+    CEILINGS,
+    GRANT_OPTION,
+    YES_OPTION,
+    ManagerRights,
+    confirm_ceiling,
+    confirm_rights,
+)
 from hasys.cli.name_completion import ObjectNameParam
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.cli.output_translation import echo
 from hasys.config import DNS_LABEL
 from hasys.config.member_conversion import member_from_proto
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
-from hasys.model.errors import ConfigRefused, NotFound
+from hasys.model.errors import ConfigRefused, NotFound, Refused
 from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.init_validation import api_endpoints
 from hasys.node.invitations import MANAGER_SUFFIX
 from hasys.node.join_server_launcher import invite_members
 from hasys.node.pki import CertificateAuthority, fingerprint
-from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.manager_enrollment import administrators_access, manager_object
 
-_CEILINGS = tuple(str(role).lower() for role in (Role.VIEWER, Role.OPERATOR, Role.EDITOR))
 _DEFAULT_NAMES = ("manager", *(f"manager-{number}" for number in range(2, 1000)))
 """Candidate names for a manager that is invited without a name."""
 MANAGER_NAME = ObjectNameParam("Manager")
@@ -38,8 +47,10 @@ MANAGER_NAME = ObjectNameParam("Manager")
 
 @click.command(short_help="Print a token that enrolls a web manager in this cluster.")
 @click.argument("name", required=False, metavar="[NAME]")
-@click.option("--ceiling", type=click.Choice(_CEILINGS), default="operator", show_default=True,
+@click.option("--ceiling", type=CEILING_CHOICE, default="operator", show_default=True,
               help="Highest role that any user can have through this manager.")  # fmt: skip
+@GRANT_OPTION
+@YES_OPTION
 @click.option(
     "--ca",
     type=click.Path(path_type=Path),
@@ -48,7 +59,9 @@ MANAGER_NAME = ObjectNameParam("Manager")
 )
 @JOIN_PORT_OPTION
 @context_option
-def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | None) -> None:
+def invite(
+    name: str | None, ceiling: str, grant: bool | None, yes: bool, ca: Path | None, door_port: int | None
+) -> None:
     """Invite a web manager to this cluster.
 
     Prints a token to paste into the manager. The token can be used once, within an hour.
@@ -77,7 +90,9 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
             )
         )
     cluster = run_with_client(_fetch_cluster_info)
-    manager_name = name or next(candidate for candidate in _DEFAULT_NAMES if candidate not in cluster.managers)
+    rights = confirm_rights(ceiling, grant, yes)
+    cluster.check_supports(rights)
+    manager_name = name or cluster.unused_manager_name()
     issued = authority.issue_manager_certificate(manager_name)
     directory = cluster_dir / (manager_name + MANAGER_SUFFIX)
     shutil.rmtree(directory, ignore_errors=True)  # Left over from an unused invitation.
@@ -94,11 +109,7 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
             err=True,
         )
     else:
-        run_with_client(
-            lambda client: client.apply(
-                [_manager_object(manager_name, Role[ceiling.upper()], fingerprint(issued.certificate))]
-            )
-        )
+        _register(manager_name, rights, fingerprint(issued.certificate))
     echo(
         msg(
             "cli_manager.paste_token",
@@ -119,6 +130,23 @@ class _ClusterInfo:
     managers: frozenset[str]
     servers: Sequence[str]
 
+    def unused_manager_name(self) -> str:
+        return next(candidate for candidate in _DEFAULT_NAMES if candidate not in self.managers)
+
+    def check_supports(self, rights: ManagerRights) -> None:
+        """Raise ``Refused`` if some member is too old for these rights."""
+        if rights.ceiling is Role.ADMINISTRATOR and self.level < cluster_level.ADMIN_CEILING:
+            feature = msg("feature.admin_ceiling", "the ceiling admin")
+            raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.ADMIN_CEILING))
+
+
+def _register(name: str, rights: ManagerRights, certificate: str) -> None:
+    """Make the cluster accept the manager whose certificate has this fingerprint."""
+    objects = [manager_object(name, rights.ceiling, certificate)]
+    run_with_client(lambda client: client.apply([*objects, administrators_access(name)] if rights.grant else objects))
+    if rights.grant:
+        _report_grant(name, rights.ceiling)
+
 
 async def _fetch_cluster_info(cluster: ClusterClient) -> _ClusterInfo:
     (cluster_object,) = (await cluster.list("Cluster")).objects
@@ -131,9 +159,48 @@ async def _fetch_cluster_info(cluster: ClusterClient) -> _ClusterInfo:
     return _ClusterInfo(cluster_object.cluster.metadata.name, cluster_object.cluster.status.level, managers, endpoints)
 
 
-def _manager_object(name: str, ceiling: Role, certificate: str) -> pb.Object:
-    spec = pb.ManagerSpec(ceiling=pb.Access.Role.Value(str(ceiling)), certificate=certificate)
-    return wrap(pb.Manager(metadata=pb.Metadata(name=name), spec=spec))
+@click.command("ceiling", short_help="Change the ceiling of an enrolled web manager.")
+@click.argument("name", type=MANAGER_NAME)
+@click.argument("ceiling", type=CEILING_CHOICE, metavar="CEILING")
+@click.option("--grant", is_flag=True, help="Also give the manager's administrators every role up to the ceiling.")
+@YES_OPTION
+@context_option
+def change_ceiling(name: str, ceiling: str, grant: bool, yes: bool) -> None:
+    """Change the highest role that any user can have through the web manager NAME.
+
+    CEILING is viewer, operator, editor or admin. The change takes effect immediately, and the manager keeps its
+    certificate.
+    """
+    try:
+        stored = run_with_client(lambda cluster: cluster.get("Manager", name))
+    except NotFound:
+        raise _not_enrolled(name) from None
+    if stored.manager.spec.ceiling != CEILINGS[ceiling] or grant:
+        confirm_ceiling(CEILINGS[ceiling], yes)
+    changed = manager_object(name, CEILINGS[ceiling], stored.manager.spec.certificate)
+    # The version keeps a concurrent revocation or invitation from being undone.
+    changed.manager.metadata.CopyFrom(stored.manager.metadata)
+    run_with_client(lambda cluster: cluster.apply([changed, *([administrators_access(name)] if grant else [])]))
+    echo(msg("cli_manager.ceiling_changed", "web manager {name} has the ceiling {ceiling}", name=name, ceiling=ceiling))
+    if grant:
+        _report_grant(name, CEILINGS[ceiling])
+
+
+def _report_grant(name: str, ceiling: Role) -> None:
+    echo(
+        msg(
+            "cli_manager.granted",
+            "the administrators of web manager {name} have the role {role} in all groups",
+            name=name,
+            role=ceiling,
+        )
+    )
+
+
+def _not_enrolled(name: str) -> NotFound:
+    return NotFound(
+        msg("cli_manager.not_enrolled", "web manager {name!r} is not enrolled; see 'hasys manager list'", name=name)
+    )
 
 
 @click.command("list", short_help="List the enrolled web managers.")
@@ -166,12 +233,18 @@ def revoke(name: str) -> None:
     try:
         run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", name)))
     except NotFound:
-        raise NotFound(
-            msg("cli_manager.not_enrolled", "web manager {name!r} is not enrolled; see 'hasys manager list'", name=name)
-        ) from None
+        raise _not_enrolled(name) from None
+    run_with_client(lambda cluster: _revoke_grants(cluster, name))
     if directory := next(current_cluster_dir().glob(f"{name}{MANAGER_SUFFIX}"), None):
         shutil.rmtree(directory, ignore_errors=True)
     echo(msg("cli_manager.revoked", "revoked the access of web manager {name}", name=name))
+
+
+async def _revoke_grants(cluster: ClusterClient, manager: str) -> None:
+    """Delete the roles of a manager's administrators, so that a later manager of that name does not inherit them."""
+    for obj in (await cluster.list("Access")).objects:
+        if obj.access.spec.directory_group == manager_administrators_group(manager):
+            await cluster.delete(ref_of(obj))
 
 
 @click.command(short_help="Enroll this machine's web manager in a cluster.")

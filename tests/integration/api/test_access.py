@@ -16,7 +16,7 @@ from hasys.api.client import Client
 from hasys.api.client.caller_certificate_identity import CERTIFICATE_KEY, FORWARDED_KEY, MANAGER, USER, Caller
 from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity
 from hasys.api.schema import max_supported_cluster_level
-from hasys.api.schema.errors import Denied, Invalid, Relist
+from hasys.api.schema.errors import Denied, ElevationRequired, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.user_roles import Role
 from hasys.api.schema.validation import check_objects
@@ -433,7 +433,7 @@ async def test_unknown_fields_from_editor_are_not_stored(two_groups: Cluster) ->
 
 
 @proves("T69")
-async def test_manager_is_limited_by_its_ceiling_and_is_never_administrator(two_groups: Cluster) -> None:
+async def test_manager_is_limited_by_its_ceiling(two_groups: Cluster) -> None:
     admin = await two_groups.client()
     await admin.apply([access("kim", Role.ADMINISTRATOR)])
     kim = (await enroll_manager(two_groups, Role.OPERATOR)).on_behalf("kim")
@@ -461,8 +461,28 @@ async def test_manager_is_limited_by_its_ceiling_and_is_never_administrator(two_
         await editor.apply([access("kim", Role.ADMINISTRATOR, name="more")])
     with pytest.raises(Denied):
         await editor.delete(Ref("Manager", "", "office"))
-    with pytest.raises(Invalid, match=r"spec\.ceiling: " + pattern("validation.manager_ceiling")):
-        await enroll_manager(two_groups, Role.ADMINISTRATOR, name="root")
+
+
+@pytest.mark.parametrize("server", ["n1", "n2"])
+async def test_administrator_needs_elevation_through_manager(two_groups: Cluster, server: str) -> None:
+    admin = await two_groups.client()
+    await admin.apply([access("kim", Role.ADMINISTRATOR)])
+    office = await enroll_manager(two_groups, Role.ADMINISTRATOR, server)
+    plain, elevated = office.on_behalf("kim"), office.on_behalf("kim", elevated=True)
+    program = pb.Object()
+    program.application.metadata.CopyFrom(pb.Metadata(name="shop", group="web"))
+    program.application.spec.run.command.append("/usr/bin/shop")
+    run = pb.OperationSpec(type=pb.OperationSpec.Run, node="n1", command=["id"])
+    await plain.create_operation(switchover())
+    for call in (plain.apply([program]), plain.apply([access("lee", Role.VIEWER)]), plain.create_operation(run)):
+        with pytest.raises(ElevationRequired):
+            await call
+    await elevated.apply([program])
+    assert (await elevated.create_operation(run)).spec.actor == "kim via office"
+    assert "kim via office" in {obj.event.actor for obj in (await admin.list("Event")).objects}
+    for client in (plain, elevated):
+        status = await client.status()
+        assert {status.cluster.role, *(view.role for view in status.groups)} == {"Administrator"}
 
 
 @proves("T69")

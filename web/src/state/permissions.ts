@@ -11,7 +11,7 @@ export interface UserPermissions {
   operate: boolean
   /** May change settings. */
   edit: boolean
-  /** May run operations that can destroy data, and manage members and certificates. */
+  /** May make every call. `rpc` asks for the password when a call needs it. */
   administer: boolean
 }
 
@@ -32,9 +32,9 @@ export function usePermissions(cluster: string, group = ''): UserPermissions {
   return getPermissions(role)
 }
 
-/** Return the permissions of a role. An administrator certificate has an empty role and all permissions. */
+/** Return the permissions of a role. The role in the whole cluster is empty for a user who has roles only in some groups. */
 export function getPermissions(role: string | undefined): UserPermissions {
-  if (role === undefined) return NO_PERMISSIONS
-  const rank = ['Viewer', 'Operator', 'Editor', 'Administrator'].indexOf(role || 'Administrator')
+  if (!role) return NO_PERMISSIONS
+  const rank = ['Viewer', 'Operator', 'Editor', 'Administrator'].indexOf(role)
   return { operate: rank >= 1, edit: rank >= 2, administer: rank >= 3 }
 }
