@@ -29,7 +29,7 @@ from hasys.manager.auth.sessions import NotAuthenticated, SessionStore
 from hasys.manager.cluster_api_proxy import Gateway
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.live_updates import stream_updates
-from hasys.manager.rpc_dispatch import AccessLevel, Requester, RpcMethod
+from hasys.manager.rpc_dispatch import AccessLevel, ReauthenticationRequired, Requester, RpcMethod
 from hasys.manager.services.login import csrf_token
 from hasys.manager.translation import LANGUAGE_HEADER, LANGUAGE_PARAMETER, translate_response, without_message_codes
 from hasys.manager.v1 import manager_pb2 as pb
@@ -53,6 +53,7 @@ SECURITY_HEADERS = {
 }
 _ERROR_STATUSES: tuple[tuple[type[HasysError], int, str], ...] = (
     (NotAuthenticated, 401, "unauthenticated"),
+    (ReauthenticationRequired, 403, "reauthenticate"),
     (Invalid, 400, "invalid"),
     (Denied, 403, "denied"),
     (TooLarge, 413, "invalid"),
@@ -161,6 +162,7 @@ class Routes:
             try:
                 requester.session = await self.sessions.authenticate(secret)
                 requester.user = await self.accounts.find(requester.session.user_name)
+                requester.recently_authenticated = self.sessions.is_recently_authenticated(requester.session)
             except (NotAuthenticated, NotFound):
                 requester.session = None
         return requester

@@ -18,12 +18,24 @@ from hasys.manager.v1 import manager_pb2
 from hasys.model.coded_messages import msg
 
 
+class ReauthenticationRequired(Denied):
+    """The call needs a recent authentication, and nothing was changed.
+
+    The web interface asks for the password and repeats the call. A program calls ``Own.Confirm`` or logs in again.
+    """
+
+    def __init__(self, text: str = "") -> None:
+        super().__init__(text or msg("login.confirmation_required", "confirm your password to do this"))
+
+
 class AccessLevel(Enum):
     """The authentication that an RPC requires."""
 
     ANONYMOUS = "any caller"
     USER = "authenticated users"
     ADMINISTRATOR = "administrators of the manager"
+    CONFIRMED_USER = "recently authenticated users"
+    CONFIRMED_ADMINISTRATOR = "recently authenticated administrators of the manager"
 
 
 @dataclass(slots=True)
@@ -36,6 +48,8 @@ class Requester:
     session: Session | None = None
     cookie_secret: str | None = None
     """The session secret to set as a cookie in the response. "" deletes the cookie, and None leaves it unchanged."""
+    recently_authenticated: bool = False
+    """The user logged in or confirmed their identity in this session within the last five minutes."""
 
     @property
     def name(self) -> str:
@@ -53,10 +67,14 @@ class Requester:
         """Raise ``Denied`` unless the requester has the given access level."""
         if level is not AccessLevel.ANONYMOUS and self.current_user.locked:
             raise NotAuthenticated(msg("account.locked", "this account is locked; contact an administrator"))
-        if level is AccessLevel.ADMINISTRATOR and not self.current_user.administrator:
+        for_administrators = level in (AccessLevel.ADMINISTRATOR, AccessLevel.CONFIRMED_ADMINISTRATOR)
+        if for_administrators and not self.current_user.administrator:
             raise Denied(
                 msg("manager_api.administrator_required", "only administrators of the web manager may do this")
             )
+        needs_confirmation = level in (AccessLevel.CONFIRMED_USER, AccessLevel.CONFIRMED_ADMINISTRATOR)
+        if needs_confirmation and not self.recently_authenticated:
+            raise ReauthenticationRequired
 
 
 @dataclass(frozen=True, slots=True)

@@ -113,8 +113,15 @@ class Manager:
                 AccessLevel.ANONYMOUS,
             ),
             service_methods(Own(accounts, sessions), AccessLevel.USER),
-            service_methods(People(accounts, sessions, clusters, sign_on), AccessLevel.ADMINISTRATOR),
-            service_methods(services.Clusters(clusters, accounts), AccessLevel.ADMINISTRATOR, list=AccessLevel.USER),
+            service_methods(
+                People(accounts, sessions, clusters, sign_on),
+                AccessLevel.CONFIRMED_ADMINISTRATOR,  # Whoever controls an account has its rights in the clusters.
+                list=AccessLevel.ADMINISTRATOR,
+                log=AccessLevel.ADMINISTRATOR,
+            ),
+            service_methods(
+                services.Clusters(clusters, accounts), AccessLevel.CONFIRMED_ADMINISTRATOR, list=AccessLevel.USER
+            ),
             service_methods(Manifests(), AccessLevel.USER),
             service_methods(Modules(), AccessLevel.USER),
             service_methods(

@@ -1,7 +1,7 @@
 import { Button, Center, Loader, useMantineColorScheme } from '@mantine/core'
 import { lazy, Suspense, useCallback, useEffect, useMemo, useRef, useState } from 'react'
 import { BASE_PATH } from './api/basePath'
-import { ApiError, onLoggedOut, rpc, setToken } from './api/client'
+import { ApiError, onLoggedOut, onReauthenticationRequired, rpc, setToken } from './api/client'
 import { Door, type Visitor } from './generated/hasys/manager/v1/manager_pb'
 import { setLanguage } from './i18n'
 import { useI18n } from './i18n/format'
@@ -12,6 +12,7 @@ import { VisitorContext } from './state/visitor'
 
 const SetPassword = lazy(() => import('./pages/Login').then(({ SetPassword }) => ({ default: SetPassword })))
 const Login = lazy(() => import('./pages/Login').then(({ Login }) => ({ default: Login })))
+const ConfirmIdentity = lazy(() => import('./layout/ConfirmIdentity'))
 const SingleSignOnCallback = lazy(() =>
   import('./pages/SingleSignOn').then(({ SingleSignOnCallback }) => ({
     default: SingleSignOnCallback,
@@ -107,13 +108,39 @@ export function App({ initial }: { initial: Visitor | Error }) {
         ) : location.pathname === SSO_CALLBACK_PATH ? (
           <SingleSignOnCallback />
         ) : context.visitor.name ? (
-          <AppLayout managerUpgraded={managerUpgraded} />
+          <>
+            <AppLayout managerUpgraded={managerUpgraded} />
+            <IdentityPrompt key={context.visitor.name} />
+          </>
         ) : (
           <Login />
         )}
       </Suspense>
     </VisitorContext.Provider>
   )
+}
+
+/** Show the password dialog while a call waits for it. A logout cancels that call. */
+function IdentityPrompt() {
+  const [prompt, setPrompt] = useState<{ onDone: (confirmed: boolean) => void }>()
+  useEffect(() => {
+    let onDone = (_confirmed: boolean) => {}
+    onReauthenticationRequired(
+      () =>
+        new Promise((resolve) => {
+          onDone = (confirmed) => {
+            setPrompt(undefined)
+            resolve(confirmed)
+          }
+          setPrompt({ onDone })
+        }),
+    )
+    return () => {
+      onReauthenticationRequired(async () => false)
+      onDone(false)
+    }
+  }, [])
+  return <Suspense>{prompt && <ConfirmIdentity onDone={prompt.onDone} />}</Suspense>
 }
 
 function StartupScreen({ errorMessage, onRetry }: { errorMessage: string; onRetry: () => void }) {

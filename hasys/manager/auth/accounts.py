@@ -28,6 +28,10 @@ _MAX_NAME_LENGTH = 64
 _BAD_CREDENTIALS = msg("login.bad_credentials", "incorrect user name or password")
 
 
+class BadCredentials(Denied):
+    """The user name, the password or the code is wrong."""
+
+
 @dataclass(frozen=True, slots=True)
 class User:
     """A user account.
@@ -168,7 +172,7 @@ class AccountStore:
                 identity = await self._authenticate(name, password)
         if identity is None:
             self._throttle.record_failure(keys)
-            raise Denied(_BAD_CREDENTIALS)
+            raise BadCredentials(_BAD_CREDENTIALS)
         self._throttle.record_success(keys[0])
         return await self.admit_external_user(identity)
 

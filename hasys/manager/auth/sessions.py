@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
@@ -22,6 +23,8 @@ IDLE_SECONDS, MAX_AGE_SECONDS, SSO_MAX_AGE_SECONDS = 12 * 3600.0, 30 * 86400.0, 
 A wall display never becomes idle, so sessions also have a maximum age. That age is shorter for single sign-on, because
 the user may have left a directory group or the company.
 """
+RECENT_AUTHENTICATION_SECONDS = 300.0
+"""How long after a login or a confirmation a session may make sensitive calls."""
 _TOUCH_INTERVAL_SECONDS = 60.0
 """The minimum interval between two updates of a session's last use."""
 
@@ -42,6 +45,8 @@ class Session:
     user_agent: str
     expires: float
     """The time at which the session ends even if it is in use."""
+    oidc: bool = False
+    """The user logged in at an OpenID Connect provider, so the manager cannot check a password."""
 
     @property
     def id(self) -> str:
@@ -56,6 +61,8 @@ class _ActiveSession:
     session: Session
     last_used: float
     expires: float
+    confirmed_until: float = -math.inf
+    """The end of the recent authentication. It is not stored, so users confirm again after a restart."""
 
 
 class SessionStore:
@@ -75,10 +82,12 @@ class SessionStore:
             remaining, idle = min(session.expires - now, MAX_AGE_SECONDS), max(0.0, now - session.last_used)
             self._active[session.digest] = _ActiveSession(session, monotonic - idle, monotonic + remaining)
 
-    async def create(self, user_name: str, address: str, user_agent: str, max_age: float = MAX_AGE_SECONDS) -> str:
+    async def create(
+        self, user_name: str, address: str, user_agent: str, max_age: float = MAX_AGE_SECONDS, *, oidc: bool = False
+    ) -> str:
         """Create a session and return the secret for the browser's cookie. Expired sessions are deleted."""
         secret, now = secrets.token_urlsafe(32), self._clock()
-        session = Session(hash_token(secret), user_name, now, now, address, user_agent[:200], now + max_age)
+        session = Session(hash_token(secret), user_name, now, now, address, user_agent[:200], now + max_age, oidc)
         expired = [key for key, entry in self._active.items() if not self._is_valid(entry)]
 
         def write(connection: sa.Connection) -> None:
@@ -92,6 +101,7 @@ class SessionStore:
                     address=address,
                     browser=session.user_agent,
                     ends=session.expires,
+                    oidc=oidc,
                 )
             )
             connection.execute(sa.update(USERS).where(USERS.c.name == user_name).values(seen=now))
@@ -124,6 +134,14 @@ class SessionStore:
         if entry is None or not self._is_valid(entry):
             raise NotAuthenticated(msg("login.required", "log in first"))
         return entry.session
+
+    def confirm(self, session: Session, seconds: float = RECENT_AUTHENTICATION_SECONDS) -> None:
+        """Record that the user of a session has just authenticated. Raises :class:`NotAuthenticated`."""
+        self._active[self.get(session.digest).digest].confirmed_until = self._monotonic() + seconds
+
+    def is_recently_authenticated(self, session: Session) -> bool:
+        entry = self._active.get(session.digest)
+        return entry is not None and self._monotonic() < entry.confirmed_until
 
     def list_for_user(self, user_name: str) -> list[Session]:
         """Return the active sessions of a user, most recently used first."""

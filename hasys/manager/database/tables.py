@@ -42,6 +42,16 @@ SESSIONS = sa.Table(
     sa.Column("address", sa.Text, nullable=False),
     sa.Column("browser", sa.Text, nullable=False),
     sa.Column("ends", sa.Double, nullable=False),  # absolute expiry
+    sa.Column("oidc", sa.Boolean, nullable=False, server_default=sa.false()),  # began at an OpenID Connect provider
+)
+
+SECOND_FACTORS = sa.Table(
+    "second_factors",
+    METADATA,
+    sa.Column("name", sa.Text, sa.ForeignKey("people.name", ondelete="CASCADE"), primary_key=True),
+    sa.Column("secret", sa.Text, nullable=False),  # the TOTP key, encrypted with the key in the data directory
+    sa.Column("last_step", sa.BigInteger, nullable=False),  # the time step of the last accepted code
+    sa.Column("recovery_codes", sa.Text, nullable=False),  # digests of the unused codes, one per line
 )
 
 AUDIT_LOG = sa.Table(

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import math
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys import __version__
 from hasys.api.schema.errors import Denied
-from hasys.manager.auth.accounts import AccountStore, User
-from hasys.manager.auth.sessions import MAX_AGE_SECONDS, SSO_MAX_AGE_SECONDS, Session, SessionStore
-from hasys.manager.auth.sso import SingleSignOn
+from hasys.manager.auth.accounts import AccountStore, BadCredentials, User, normalize_name
+from hasys.manager.auth.sessions import (
+    MAX_AGE_SECONDS,
+    RECENT_AUTHENTICATION_SECONDS,
+    SSO_MAX_AGE_SECONDS,
+    Session,
+    SessionStore,
+)
+from hasys.manager.auth.sso import ExternalIdentity, SingleSignOn
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
@@ -35,7 +42,7 @@ def current_user_to_proto(user: User | None, session: Session | None, *, unused:
     preferences = pb.Preferences(language=user.language, theme=user.theme, time_zone=user.time_zone)
     return pb.Visitor(
         name=user.name, administrator=user.administrator, preferences=preferences, token=csrf_token(session),
-        version=__version__,
+        version=__version__, oidc=session.oidc,
     )  # fmt: skip
 
 
@@ -69,7 +76,8 @@ class Door:
     async def enter(self, request: pb.EnterRequest, requester: Requester) -> pb.Visitor:
         """Log in with a link. A one-time link sets a new password and ends all earlier sessions of the user."""
         if self._guest_token and hmac.compare_digest(request.token.encode(), self._guest_token.encode()):
-            return await self._start_session(await self._accounts.find(self._guest_user), requester)
+            # The guest has no password to confirm.
+            return await self._start_session(await self._accounts.find(self._guest_user), requester, math.inf)
         user = await self._accounts.redeem_link(request.token, request.name, request.password)
         await self._sessions.revoke(user.name)
         await self._accounts.audit(
@@ -79,7 +87,7 @@ class Door:
 
     async def sign_on(self, request: pb.SignOnRequest, requester: Requester) -> pb.SignOnResponse:
         """Start an OpenID Connect login and return the provider's authorization URL."""
-        url, state = await self._sign_on.get_oidc_provider().begin_login(request.back)
+        url, state = await self._sign_on.get_oidc_provider().begin_login(request.back, reauthenticate=request.confirm)
         return pb.SignOnResponse(url=url, state=state)
 
     async def signed(self, request: pb.SignedRequest, requester: Requester) -> pb.Visitor:
@@ -91,12 +99,40 @@ class Door:
                 )
             )
         identity = await self._sign_on.get_oidc_provider().finish_login(request.state, request.kept, request.code)
+        if request.confirm:
+            return await self._confirm_identity(identity, requester)
         user = await self._accounts.admit_external_user(identity)
         self._sign_on.warnings.pop(user.name, None)
         if identity.warning:
             self._sign_on.warnings[user.name] = identity.warning
             await self._accounts.audit(user.name, identity.warning, requester.address)
-        return await self._start_session(user, requester)
+        confirmed_seconds = RECENT_AUTHENTICATION_SECONDS if identity.is_recent else 0.0
+        return await self._start_session(user, requester, confirmed_seconds, oidc=True)
+
+    async def _confirm_identity(self, identity: ExternalIdentity, requester: Requester) -> pb.Visitor:
+        """Mark the current session as recently authenticated after its user logged in at the provider again."""
+        if normalize_name(identity.name) != requester.name or requester.session is None:
+            raise Denied(
+                msg(
+                    "sso.confirmed_other_user",
+                    "you logged in at the identity provider as {other}; log in there as {user}",
+                    other=identity.name[:64],
+                    user=requester.name,
+                )
+            )
+        if not identity.is_recent:
+            raise Denied(
+                msg(
+                    "sso.confirmation_not_recent",
+                    "the identity provider did not ask for your credentials; log out there and try again",
+                )
+            )
+        user = await self._accounts.admit_external_user(identity)
+        self._sessions.confirm(requester.session)
+        await self._accounts.audit(
+            user.name, msg("audit.confirmed_by_sso", "confirmed their identity by single sign-on"), requester.address
+        )
+        return current_user_to_proto(user, requester.session)
 
     async def logout(self, request: pb.LogoutRequest, requester: Requester) -> pb.Visitor:
         if requester.session is not None:
@@ -105,17 +141,30 @@ class Door:
         requester.cookie_secret = ""
         return await self.look(pb.LookRequest(), Requester(requester.address))
 
-    async def _start_session(self, user: User, requester: Requester) -> pb.Visitor:
-        """Start a session. The browser's previous session is ended, so that its secret is no longer valid."""
+    async def _start_session(
+        self,
+        user: User,
+        requester: Requester,
+        confirmed_seconds: float = RECENT_AUTHENTICATION_SECONDS,
+        *,
+        oidc: bool = False,
+    ) -> pb.Visitor:
+        """Start a session that counts as recently authenticated for ``confirmed_seconds``.
+
+        The browser's previous session is ended, so that its secret is no longer valid.
+        """
         requester.cookie_secret = await self._sessions.create(
             user.name,
             requester.address,
             requester.user_agent,
             SSO_MAX_AGE_SECONDS if user.passwordless else MAX_AGE_SECONDS,
+            oidc=oidc,
         )
         if (previous := requester.session) is not None:
             await self._sessions.revoke(previous.user_name, lambda session: session.digest == previous.digest)
-        return current_user_to_proto(user, await self._sessions.authenticate(requester.cookie_secret))
+        session = await self._sessions.authenticate(requester.cookie_secret)
+        self._sessions.confirm(session, confirmed_seconds)
+        return current_user_to_proto(user, session)
 
 
 class Own:
@@ -124,6 +173,22 @@ class Own:
     def __init__(self, accounts: AccountStore, sessions: SessionStore) -> None:
         self._accounts = accounts
         self._sessions = sessions
+
+    async def confirm(self, request: pb.ConfirmRequest, requester: Requester) -> pb.ConfirmResponse:
+        """Check the user's password, and let this session make sensitive calls for the next five minutes."""
+        assert requester.session is not None
+        try:
+            await self._accounts.login(requester.name, request.password, requester.address)
+        except BadCredentials:
+            await self._accounts.audit(
+                requester.name, msg("audit.confirmation_failed", "failed to confirm their identity"), requester.address
+            )
+            raise BadCredentials(msg("login.bad_password", "incorrect password")) from None
+        await self._accounts.audit(
+            requester.name, msg("audit.confirmed", "confirmed their identity"), requester.address
+        )
+        self._sessions.confirm(requester.session)
+        return pb.ConfirmResponse()
 
     async def change_password(self, request: pb.ChangePasswordRequest, requester: Requester) -> pb.Visitor:
         await self._accounts.change_password(requester.name, request.old, request.new, requester.address)

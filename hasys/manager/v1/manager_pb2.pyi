@@ -39,7 +39,7 @@ class Refusal(_message.Message):
     FAULTS_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     code: _builtins.str
-    """invalid | unauthenticated | denied | not-found | conflict | refused | unavailable | unknown"""
+    """invalid | unauthenticated | reauthenticate | denied | not-found | conflict | refused | unavailable | unknown"""
     message: _builtins.str
     codes: _builtins.str
     """For translation. See the option `prose`."""
@@ -153,20 +153,25 @@ Global___LogoutRequest: _TypeAlias = LogoutRequest  # noqa: Y015
 
 @_typing.final
 class SignOnRequest(_message.Message):
-    """Starts single sign-on. `back` is the URL of the page to which the browser returns."""
+    """Starts single sign-on."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     BACK_FIELD_NUMBER: _builtins.int
+    CONFIRM_FIELD_NUMBER: _builtins.int
     back: _builtins.str
+    """The URL of the page to which the browser returns."""
+    confirm: _builtins.bool
+    """The identity provider must ask for credentials even if it has a session."""
     def __init__(
         self,
         *,
         back: _builtins.str = ...,
+        confirm: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["back", b"back"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["back", b"back", "confirm", b"confirm"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -207,6 +212,7 @@ class SignedRequest(_message.Message):
     KEPT_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
+    CONFIRM_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """The value that the identity provider returned."""
     kept: _builtins.str
@@ -214,6 +220,8 @@ class SignedRequest(_message.Message):
     code: _builtins.str
     error: _builtins.str
     """Why the identity provider refused the login."""
+    confirm: _builtins.bool
+    """Confirm the identity of the current session's user instead of starting a session."""
     def __init__(
         self,
         *,
@@ -221,10 +229,11 @@ class SignedRequest(_message.Message):
         kept: _builtins.str = ...,
         code: _builtins.str = ...,
         error: _builtins.str = ...,
+        confirm: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "error", b"error", "kept", b"kept", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "confirm", b"confirm", "error", b"error", "kept", b"kept", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -243,6 +252,7 @@ class Visitor(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     UNUSED_FIELD_NUMBER: _builtins.int
     SIGN_ON_FIELD_NUMBER: _builtins.int
+    OIDC_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     administrator: _builtins.bool
     """The user is an administrator of the manager."""
@@ -254,6 +264,8 @@ class Visitor(_message.Message):
     """No account exists yet. The first user logs in with the link that "hasys manager run" printed."""
     sign_on: _builtins.str
     """The name of the single sign-on provider. Empty if there is none."""
+    oidc: _builtins.bool
+    """The session began at that provider, which also confirms the user's identity."""
     @_builtins.property
     def preferences(self) -> Global___Preferences: ...
     def __init__(
@@ -266,14 +278,53 @@ class Visitor(_message.Message):
         version: _builtins.str = ...,
         unused: _builtins.bool = ...,
         sign_on: _builtins.str = ...,
+        oidc: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["preferences", b"preferences"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["administrator", b"administrator", "name", b"name", "preferences", b"preferences", "sign_on", b"sign_on", "token", b"token", "unused", b"unused", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["administrator", b"administrator", "name", b"name", "oidc", b"oidc", "preferences", b"preferences", "sign_on", b"sign_on", "token", b"token", "unused", b"unused", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Visitor: _TypeAlias = Visitor  # noqa: Y015
+
+@_typing.final
+class ConfirmRequest(_message.Message):
+    """Carries the proof of the current user's identity."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PASSWORD_FIELD_NUMBER: _builtins.int
+    password: _builtins.str
+    def __init__(
+        self,
+        *,
+        password: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["password", b"password"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConfirmRequest: _TypeAlias = ConfirmRequest  # noqa: Y015
+
+@_typing.final
+class ConfirmResponse(_message.Message):
+    """Reports that the identity was confirmed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConfirmResponse: _TypeAlias = ConfirmResponse  # noqa: Y015
 
 @_typing.final
 class Preferences(_message.Message):

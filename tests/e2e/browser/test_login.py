@@ -7,6 +7,7 @@ import re
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
+from hasys.manager.v1.manager_pb2 import Refusal
 from tests.e2e.browser.accessibility import AXE_SCRIPT
 from tests.e2e.browser.logins import admin_link, issuer, new_page
 from tests.proofs import proves
@@ -50,6 +51,41 @@ def test_users_log_in_by_invitation_link_or_single_sign_on(browser: Browser, adm
     admin.evaluate(AXE_SCRIPT.read_text())
     violations = admin.evaluate("axe.run()")["violations"]
     assert [(violation["id"], [node["html"] for node in violation["nodes"]]) for violation in violations] == []
+
+
+def require_confirmation_once(page: Page, method: str) -> None:
+    """Refuse the next call of a method as the manager does five minutes after the login."""
+    refusal = Refusal(code="reauthenticate").SerializeToString()
+    page.route(
+        f"**/hasys.manager.v1.{method}",
+        lambda route: route.fulfill(status=403, content_type="application/protobuf", body=refusal),
+        times=1,
+    )
+
+
+def test_sensitive_call_asks_for_the_password_above_another_dialog(browser: Browser, admin_link: str) -> None:
+    expect.set_options(timeout=20_000)
+    page = new_page(browser, admin_link)
+    page.get_by_label("Username").fill("kim")
+    choose_password(page)
+    page.get_by_role("link", name="Users").click()
+    page.get_by_role("button", name="Add user").click()
+    form, prompt = page.get_by_role("dialog", name="Add user"), page.get_by_role("dialog", name="Verify your identity")
+    form.get_by_label("Username").fill("lee")
+    require_confirmation_once(page, "People/Put")
+    form.get_by_role("button", name="Add user").click()
+    expect(prompt.get_by_label("Password", exact=True)).to_be_focused()
+    page.keyboard.press("Escape")
+    expect(form.get_by_text("Nothing was changed")).to_be_visible()
+
+    require_confirmation_once(page, "People/Put")
+    form.get_by_role("button", name="Add user").click()
+    prompt.get_by_label("Password", exact=True).fill("wrong words")
+    prompt.get_by_role("button", name="Confirm").click()
+    expect(prompt.get_by_role("alert")).to_have_text(english("login.bad_password"))
+    prompt.get_by_label("Password", exact=True).fill(PASSWORD)
+    prompt.get_by_role("button", name="Confirm").click()
+    expect(page.get_by_text("/enter#")).to_be_visible()
 
 
 def log_in(page: Page) -> None:

@@ -12,20 +12,21 @@ from typing import Any
 import pytest
 
 from hasys.manager.auth.accounts import User
+from hasys.manager.auth.login_throttle import FREE_ATTEMPTS
 from hasys.manager.cluster_api_proxy import Gateway
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.routes import CSRF_HEADER, SESSION_COOKIE, Routes
 from hasys.manager.server import Manager, ManagerSettings
-from tests.support.messages import english
+from tests.support.messages import english, has_message
 
 pytestmark = pytest.mark.anyio
 PASSWORD = "horse battery"
 PACKAGE = "hasys.manager.v1"
 PUBLIC_METHODS = {"Door": ("Look", "Login", "Enter", "SignOn", "Signed", "Logout"), "Notifiers": ("Sync",)}
 USER_METHODS = {
-    "Own": ("ChangePassword", "Set", "ListSessions", "EndSession"),
+    "Own": ("Confirm", "ChangePassword", "Set", "ListSessions", "EndSession"),
     "Clusters": ("List",),
     "Figures": ("Course",),
     "Acknowledgements": ("Put", "Delete"),
@@ -40,6 +41,7 @@ ADMIN_METHODS = {
     "Past": ("Keep",),
     "Notifications": ("Get", "PutContact", "DeleteContact", "Test", "PutRule", "DeleteRule", "Deliveries"),
 }
+SENSITIVE_METHODS = {"People": ("Put", "Delete", "Invite"), "Clusters": ("Add", "Remove")}
 
 
 def method_paths(services: dict[str, tuple[str, ...]]) -> set[str]:
@@ -120,6 +122,39 @@ async def test_each_rpc_requires_its_access_level(manager: Manager, app: Any) ->
         status, response = await kim.call(path)
         assert status not in (401, 500), (path, response)
         assert response.get("message") != english("manager_api.administrator_required"), path
+
+
+async def test_sensitive_rpcs_need_a_login_or_confirmation_in_the_last_five_minutes(manager: Manager, app: Any) -> None:
+    now = 0.0
+    manager.sessions._monotonic = lambda: now
+    kim, other_browser = Browser(app), Browser(app)
+    await kim.login("kim")
+    await other_browser.login("kim")
+
+    async def refused(browser: Browser) -> set[str]:
+        paths = method_paths(ADMIN_METHODS) | method_paths(USER_METHODS) - {f"{PACKAGE}.Own/EndSession"}
+        paths -= {f"{PACKAGE}.Own/Confirm", f"{PACKAGE}.Own/ChangePassword"}  # Failures would be throttled.
+        return {path for path in paths if (await browser.call(path))[1].get("code") == "reauthenticate"}
+
+    now = 299.0
+    assert await refused(kim) == set()
+    now = 300.0
+    assert (await kim.call(f"{PACKAGE}.Own/Confirm", password="wrong words"))[0] == 403
+    assert await refused(kim) == method_paths(SENSITIVE_METHODS)
+    assert (await kim.call(f"{PACKAGE}.Own/Confirm", password=PASSWORD))[0] == 200
+    assert await refused(kim) == set()
+    assert await refused(other_browser) == method_paths(SENSITIVE_METHODS)
+    log = [entry.what for entry in await manager.accounts.audit_entries(0, 100)]
+    assert {english("audit.confirmation_failed"), english("audit.confirmed")} <= set(log)
+
+
+async def test_confirmation_is_throttled_like_a_login(manager: Manager, app: Any) -> None:
+    manager.accounts._throttle._clock = lambda: 0.0
+    lee = Browser(app)
+    await lee.login("lee")
+    for _ in range(FREE_ATTEMPTS):
+        await lee.call(f"{PACKAGE}.Own/Confirm", password="wrong words")
+    assert has_message((await lee.call(f"{PACKAGE}.Own/Confirm", password=PASSWORD))[1]["message"], "login.throttled")
 
 
 async def test_notifier_sync_is_denied_to_unknown_caller(app: Any) -> None:

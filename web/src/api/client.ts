@@ -29,6 +29,9 @@ export class ApiError extends Error {
 
 let token = ''
 let loggedOutHandler = async () => false
+let confirmIdentity = async () => false
+/** The open request for the password. Concurrent calls share it, so that the user sees one dialog. */
+let pendingConfirmation: Promise<boolean> | undefined
 
 /** Set the session token. Every call except the initial ones requires it. */
 export function setToken(newToken: string) {
@@ -43,9 +46,15 @@ export function onLoggedOut(handler: () => Promise<boolean>) {
   loggedOutHandler = handler
 }
 
+/** Register the handler that asks the user for the password. It returns false if the user cancels. */
+export function onReauthenticationRequired(handler: () => Promise<boolean>) {
+  confirmIdentity = handler
+}
+
 /**
  * Call a method of the manager, for example `rpc(Door.method.look, {})`. If `cluster` is a cluster ID, call
- * that cluster with the user's permissions.
+ * that cluster with the user's permissions. If the call needs a recent authentication, ask for the password
+ * and repeat the call. If the user declines, the error has the code `cancelled`.
  */
 export async function rpc<I extends DescMessage, O extends DescMessage>(
   method: DescMethodUnary<I, O>,
@@ -65,13 +74,26 @@ export async function rpc<I extends DescMessage, O extends DescMessage>(
     if (token) headers['Hasys-Token'] = token
     return readResponse(method, fetch(path, { method: 'POST', headers, body, credentials: 'same-origin' }))
   }
+  const sendInSession = () =>
+    send().catch(async (error: unknown) => {
+      if (hasCode(error, 'unauthenticated') && (await loggedOutHandler())) return send()
+      throw error
+    })
   try {
-    return await send()
+    return await sendInSession()
   } catch (error) {
-    if (error instanceof ApiError && error.code === 'unauthenticated' && (await loggedOutHandler()))
-      return send()
-    throw error
+    if (!hasCode(error, 'reauthenticate')) throw error
   }
+  pendingConfirmation ??= confirmIdentity().finally(() => {
+    pendingConfirmation = undefined
+  })
+  if (!(await pendingConfirmation)) throw new ApiError('cancelled', t('confirm.cancelled'))
+  return sendInSession()
+}
+
+/** Return whether `error` is a refusal with this code. */
+export function hasCode(error: unknown, code: string): boolean {
+  return error instanceof ApiError && error.code === code
 }
 
 /** Wait for a pending call and decode its response. */

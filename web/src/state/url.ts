@@ -49,3 +49,8 @@ export function eventsPath(find: string, from: number, until: number, open = '')
  * register it.
  */
 export const SSO_CALLBACK_PATH = `${BASE_PATH}/signed-on`
+
+/** The page of the pop-up window in which a user of single sign-on confirms their identity. */
+export const SSO_CONFIRMATION_URL = `${SSO_CALLBACK_PATH}?confirm`
+/** The broadcast channel on which that window reports success. */
+export const CONFIRMATION_CHANNEL = 'hasys-confirmed'

@@ -16,6 +16,8 @@ class ExternalIdentity:
     groups: tuple[str, ...] = ()
     warning: str = ""
     """Why the groups may not grant the rights that an administrator expects."""
+    is_recent: bool = True
+    """The user has just presented credentials. A provider can also log a user in from its own, older session."""
 
 
 def make_identity(name: str, groups: Iterable[object]) -> ExternalIdentity:

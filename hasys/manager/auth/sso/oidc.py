@@ -21,6 +21,7 @@ from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
 
 from hasys.api.schema.errors import Denied
+from hasys.manager.auth.sessions import RECENT_AUTHENTICATION_SECONDS
 from hasys.manager.auth.sso.identity import ExternalIdentity, make_identity
 from hasys.manager.auth.sso.settings import OpenID
 from hasys.manager.ca_bundle import system_ca_bundle
@@ -47,6 +48,7 @@ class _PendingLogin:
     redirect_uri: str
     nonce: str
     verifier: str
+    reauthenticate: bool
 
 
 class OidcProvider:
@@ -57,17 +59,17 @@ class OidcProvider:
         self._clock = clock
         self._pending: dict[str, _PendingLogin] = {}
 
-    async def begin_login(self, redirect_uri: str) -> tuple[str, str]:
+    async def begin_login(self, redirect_uri: str, *, reauthenticate: bool = False) -> tuple[str, str]:
         """Return the authorization URL, and the state that the browser stores until it returns.
 
-        Raises ``Unavailable``.
+        With ``reauthenticate``, the provider must ask for credentials even if it has a session. Raises ``Unavailable``.
         """
-        login = _PendingLogin(
-            self._clock() + LOGIN_TIMEOUT_SECONDS, redirect_uri, secrets.token_urlsafe(24), secrets.token_urlsafe(48)
-        )
+        nonce, verifier = secrets.token_urlsafe(24), secrets.token_urlsafe(48)
+        login = _PendingLogin(self._clock() + LOGIN_TIMEOUT_SECONDS, redirect_uri, nonce, verifier, reauthenticate)
+        options = {"prompt": "login", "max_age": "0"} if reauthenticate else {}
         metadata = await self._call_provider(self._fetch_discovery_document)
         url, state = self._oauth_session(redirect_uri).create_authorization_url(
-            metadata["authorization_endpoint"], code_verifier=login.verifier, nonce=login.nonce
+            metadata["authorization_endpoint"], code_verifier=login.verifier, nonce=login.nonce, **options
         )
         self._pending[state] = login
         while len(self._pending) > _MAX_PENDING_LOGINS:
@@ -98,7 +100,13 @@ class OidcProvider:
             )
         groups = claims.get(self._settings.groups) or ()
         identity = make_identity(name, groups if isinstance(groups, list) else (groups,))
-        return replace(identity, warning=self._directory_groups_warning(identity, claims))
+        auth_time = claims.get("auth_time")
+        is_recent = (
+            self._clock() - auth_time < RECENT_AUTHENTICATION_SECONDS
+            if isinstance(auth_time, int | float)
+            else login.reauthenticate  # Some providers never send the claim.
+        )
+        return replace(identity, warning=self._directory_groups_warning(identity, claims), is_recent=is_recent)
 
     def _directory_groups_warning(self, identity: ExternalIdentity, claims: Mapping[str, Any]) -> str:
         """Explain why rights that are granted to directory groups by name will not apply to this user."""
