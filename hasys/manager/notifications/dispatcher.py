@@ -33,6 +33,7 @@ from hasys.manager.notifications.stale_incident_detection import current_state_i
 from hasys.manager.notifications.state import NotificationState, new_id
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import concat, msg
+from hasys.model.display_name import get_display_name
 from hasys.model.errors import Unavailable
 from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
@@ -304,7 +305,11 @@ class Dispatcher:
         if incidents:
             return MessageFormatter(contact, self._sender).incident_message(incidents, message_id, now)
         groups = [(cluster.name, view) for cluster in self._clusters for view in cluster.state.group_views()]
-        unhealthy = [(f"{name}/{view.name}", problem) for name, view in groups if (problem := _describe_problem(view))]
+        unhealthy = [
+            (f"{name}/{get_display_name(view.labels) or view.name}", problem)
+            for name, view in groups
+            if (problem := _describe_problem(view))
+        ]
         unreachable = [cluster.name for cluster in self._clusters if cluster.error or cluster.outages.is_quorum_lost]
         return MessageFormatter(contact).daily_report(message_id, now, len(groups), unhealthy, unreachable)
 

@@ -18,12 +18,15 @@ from hasys.manager.notifications.rules import get_time_zone
 from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
+from hasys.model.display_name import get_display_name
 from hasys.model.event_catalog import Severity
 from hasys.model.log_format import escape_to_one_line
 from hasys.v1 import objects_pb2 as objects
 
 MAX_SUBJECT_LENGTH, MAX_LINE_LENGTH, MAX_BRIEF_LENGTH = 100, 500, 300
 """The limits, in characters, for a subject, for a line of the body, and for the brief text of an SMS."""
+MAX_NAME_LENGTH = 40
+"""The limit for a display name, which must leave room for the news in a subject."""
 MAX_INCIDENTS, MAX_EVENTS = 20, 30
 """The limits for one message. The web interface shows all incidents and events."""
 
@@ -165,6 +168,8 @@ class MessageFormatter:
                     node=event.node,
                 )
             )
+        if display_name := get_display_name(incident.labels):
+            text = f"{escape_to_one_line(truncate(display_name, MAX_NAME_LENGTH))}: {text}"
         if not incident.current:
             return text
         current = get_prose(incident, "current")

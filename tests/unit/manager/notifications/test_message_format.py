@@ -53,6 +53,12 @@ def test_message_is_translated_for_korean_contact() -> None:
     assert "\n원인: n1 노드가 응답하지 않습니다\n조치: 이전 노드가" in message.text
 
 
+def test_subject_starts_with_the_display_name_of_the_group() -> None:
+    moved = incident(*failover(NOON))
+    moved.labels["hasys.display"] = "주문\n서비스"
+    assert _format_message(moved).subject == "[Warning] 주문\\n서비스: web is running on n2 after a failover - factory"
+
+
 def test_failover_is_headline_even_when_redundancy_is_lost_afterwards() -> None:
     redundancy_lost = event("RedundancyLost", NOON + 2, node="n2", cause="n1 is lost")
     lost = incident(event("NodeLost", NOON - 1, cause="no keep-alive"))
