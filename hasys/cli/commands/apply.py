@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import os
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from dataclasses import dataclass
 
@@ -20,10 +21,12 @@ from hasys.cli.object_selection import Selection, complete_selection, parse_targ
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import join_texts, msg
-from hasys.model.errors import NotFound
+from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests, delete_objects, fetch_stored_objects
+from hasys.workflows.conditional_apply import apply_if_unchanged
 from hasys.workflows.manifest_warnings import find_warnings
+from hasys.workflows.program_check import find_missing_programs
 from hasys.workflows.wait import wait_until_running
 
 
@@ -38,13 +41,22 @@ from hasys.workflows.wait import wait_until_running
     is_flag=True,
     help="Delete resources that belong to a group in the input but are not in the input themselves.",
 )
+@click.option(
+    "--base", type=click.Path(exists=True, dir_okay=False), metavar="FILE",
+    help="The manifest that you edited, or an empty file for new objects. Change nothing if the stored objects now "
+    "differ from it. With --prune, also delete its cluster settings that the input omits.",
+)  # fmt: skip
+@click.option(
+    "--check-programs", is_flag=True, help="Change nothing if a node lacks a program that a group in the input runs."
+)
 @click.option("--wait", is_flag=True, help="Wait until everything in the input is running.")
 @timeout_option("60s", "with --wait, and for another group to release an address or disk")
 @output_option("text", "json")
 @context_option
 def apply(
-    files: Sequence[str], names: Sequence[str], dry_run: bool, prune: bool, wait: bool, timeout: float, output: str
-) -> None:
+    files: Sequence[str], names: Sequence[str], dry_run: bool, prune: bool, base: str | None, check_programs: bool,
+    wait: bool, timeout: float, output: str,
+) -> None:  # fmt: skip
     """Create or update objects from manifests.
 
     Either the whole input is accepted or none of it. Prints "KIND/NAME created|configured|unchanged|pruned" for each
@@ -57,7 +69,12 @@ def apply(
     if not (files or names):
         raise click.UsageError(msg("cli_apply.no_input", "no manifest given; use -f FILE, or -f - for standard input"))
     manifests = load(read_manifest_files([*names, *files]))
-    request = ApplyRequest(manifests, dry_run=dry_run, prune=prune, wait=wait, timeout=timeout)
+    original = None if base is None else load(read_manifest_files([base])).objects if os.path.getsize(base) else []
+    request = ApplyRequest(manifests, dry_run=dry_run, prune=prune, wait=wait, timeout=timeout, base=original)
+    if check_programs and (
+        missing := run_with_client(lambda cluster: find_missing_programs(cluster, manifests.objects, original or ()))
+    ):
+        raise Refused(join_texts("\n", missing))
     run_with_client(
         lambda cluster: (request.run_with_json_output if output == "json" else request.run_with_text_output)(cluster)
     )
@@ -109,6 +126,8 @@ class ApplyRequest:
     prune: bool
     wait: bool
     timeout: float
+    base: Sequence[pb.Object] | None = None
+    """The objects that must still be stored unchanged, or None to apply unconditionally."""
 
     async def run_with_text_output(self, cluster: ClusterClient) -> None:
         """Apply the manifests and print the result for each object as soon as it is known.
@@ -150,10 +169,20 @@ class ApplyRequest:
             warnings += await wait_until_running(cluster, awaited, self.timeout)
         print_json({"objects": changes, "warnings": warnings})
 
+    async def preview(self, cluster: ClusterClient) -> list[dict[str, object]]:
+        """Return the old and new version of every object, without changing anything."""
+        actions = {ref: action async for ref, action in self._apply(cluster, dry_run=True)}
+        before, desired = await fetch_stored_objects(cluster, actions), self._desired_objects()
+        return [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
+
     def _desired_objects(self) -> dict[Ref, pb.Object]:
         return {ref_of(obj): obj for obj in self.manifests.objects}
 
     def _apply(self, cluster: ClusterClient, *, dry_run: bool) -> AsyncIterator[tuple[Ref, str]]:
+        if self.base is not None:
+            return apply_if_unchanged(
+                cluster, self.manifests, self.base, self.timeout, dry_run=dry_run, prune=self.prune
+            )
         return apply_manifests(cluster, self.manifests, self.timeout, dry_run=dry_run, prune=self.prune)
 
 

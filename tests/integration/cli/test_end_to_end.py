@@ -64,6 +64,32 @@ def test_prune_removes_objects_missing_from_input(hasys: Run, context: Path) -> 
     assert pruned.stdout == "Group/web unchanged\nVirtualIP/web-ip pruned\n"
 
 
+def test_apply_with_a_base_refuses_to_overwrite_a_later_change(hasys: Run, context: Path, tmp_path: Path) -> None:
+    base = tmp_path / "base.yaml"
+    base.touch()
+    conditional = ("apply", "-f", "-", "--prune", "--base", base)
+    assert hasys(*conditional, text=WEB_MANIFEST).exit_code == 0
+    assert has_message(hasys(*conditional, text=WEB_MANIFEST).stderr, "apply_workflow.changed_since_base")
+
+    group, address = (hasys("get", kind, "-o", "yaml").stdout for kind in ("group/web", "vip/web-ip"))
+    mine = WEB_MANIFEST.replace("priority: 50", "priority: 60")
+    base.write_text(group)  # The address was added later, and must not be pruned.
+    assert has_message(hasys(*conditional, text=mine.split("---\n")[0]).stderr, "apply_workflow.changed_since_base")
+    base.write_text(f"{group}---\n{address}")
+    assert hasys(*conditional, text=mine).stdout == "Group/web configured\nVirtualIP/web-ip unchanged\n"
+    assert has_message(hasys(*conditional, text=WEB_MANIFEST).stderr, "apply_workflow.changed_since_base")
+
+
+def test_apply_with_a_base_prunes_the_cluster_settings_that_it_omits(hasys: Run, context: Path, tmp_path: Path) -> None:
+    fencing = "apiVersion: hasys/v1\nkind: Fencing\nmetadata: {name: n2}\nspec: {agent: fence_dummy}\n"
+    hasys("apply", "-f", "-", text=fencing)
+    cluster = hasys("get", "cluster/demo", "-o", "yaml").stdout
+    (tmp_path / "base.yaml").write_text(f"{cluster}---\n{fencing}")
+    result = hasys("apply", "-f", "-", "--prune", "--base", tmp_path / "base.yaml", text=cluster)
+    assert result.stdout.endswith("\nFencing/n2 pruned\n"), result.stderr
+    assert hasys("get", "fencing").stdout == ""
+
+
 def test_cross_object_errors_name_file_and_line_and_change_nothing(hasys: Run, context: Path, tmp_path: Path) -> None:
     path = tmp_path / "bad.yaml"
     path.write_text(WEB_MANIFEST.replace("name: n2", "name: n9"))
