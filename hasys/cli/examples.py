@@ -15,6 +15,7 @@ EXAMPLES: dict[str, list[str]] = {
     ],
     "join": ["hasys join TOKEN"],
     "protect": [
+        "hasys protect --list",
         "hasys protect mariadb --address 192.0.2.125",
         "hasys protect myapp --address 192.0.2.124 --path /srv/uploads --dry-run",
     ],

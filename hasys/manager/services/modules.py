@@ -11,19 +11,19 @@ from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Refused
-from hasys.modules import templates
-from hasys.modules.builtin import builtin_modules
+from hasys.modules import signed_archive, templates
+from hasys.modules.builtin import builtin_modules, parse_with_parts
 from hasys.modules.definition import Module, Parameter, is_condition_met
 
 
-def module_to_proto(module: Module) -> pb.Module:
+def module_to_proto(module: Module, signer: str = "") -> pb.Module:
     """Convert a module to the message from which the web interface builds its form."""
-    message = pb.Module(name=module.name, title=module.title, about=module.about)
+    message = pb.Module(name=module.name, title=module.title, about=module.about, version=module.version, signer=signer)
     for parameter in module.parameters:
         message.questions.add(
             name=parameter.name, type=parameter.type, title=parameter.title, help=parameter.help,
             default=parameter.default, of=parameter.choices, when=parameter.when,
-            optional=parameter.optional, found=_needs_autodetection(parameter),
+            optional=parameter.optional, found=_needs_autodetection(parameter), advanced=parameter.advanced,
         )  # fmt: skip
     return message
 
@@ -32,6 +32,9 @@ class Modules:
     """Serves the module library to every logged-in user. No method contacts a cluster."""
 
     async def list(self, request: pb.ListModulesRequest, requester: Requester) -> pb.ListModulesResponse:
+        """Return the built-in modules, or the module in an archive. Raises ``Refused`` for an invalid archive."""
+        if request.archive:
+            return pb.ListModulesResponse(modules=[module_to_proto(*await asyncio.to_thread(_unpack, request.archive))])
         modules = await asyncio.to_thread(builtin_modules)
         return pb.ListModulesResponse(modules=map(module_to_proto, modules.values()))
 
@@ -43,6 +46,8 @@ class Modules:
         Errors in the answers are part of the response, so that the form can show them.
         """
         module = (await asyncio.to_thread(builtin_modules)).get(request.module)
+        if request.archive:
+            module, _ = await asyncio.to_thread(_unpack, request.archive)
         if module is None:
             raise Refused(
                 msg("manager_api.unknown_module", "module {module!r} does not exist", module=request.module[:40])
@@ -52,6 +57,13 @@ class Modules:
         if not request.nodes:
             raise Refused(msg("manager_api.nodes_missing", "specify the nodes that may run the group"))
         return validate_and_render_command(module, request)
+
+
+def _unpack(archive: bytes) -> tuple[Module, str]:
+    """Return the module in a signed archive and the fingerprint of its signer. Nothing in the archive is run."""
+    source = msg("manager_api.uploaded_file", "the uploaded file")
+    files, signer = signed_archive.unpack(archive, source)
+    return parse_with_parts(files, source), signer
 
 
 def validate_and_render_command(module: Module, request: pb.MakeRequest) -> pb.Made:

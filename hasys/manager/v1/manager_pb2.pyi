@@ -1123,12 +1123,17 @@ class ListModulesRequest(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    ARCHIVE_FIELD_NUMBER: _builtins.int
+    archive: _builtins.bytes
+    """A file from "hasys module pack". If set, only its module is returned."""
     def __init__(
         self,
+        *,
+        archive: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1206,7 +1211,12 @@ class Module(_message.Message):
     TITLE_FIELD_NUMBER: _builtins.int
     ABOUT_FIELD_NUMBER: _builtins.int
     QUESTIONS_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    SIGNER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
+    version: _builtins.str
+    signer: _builtins.str
+    """The fingerprint of the key that signed the archive. Empty for a built-in module."""
     @_builtins.property
     def title(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
@@ -1220,10 +1230,12 @@ class Module(_message.Message):
         title: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         about: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         questions: _abc.Iterable[Global___Question] | None = ...,
+        version: _builtins.str = ...,
+        signer: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["about", b"about", "name", b"name", "questions", b"questions", "title", b"title"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["about", b"about", "name", b"name", "questions", b"questions", "signer", b"signer", "title", b"title", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1304,6 +1316,7 @@ class Question(_message.Message):
     WHEN_FIELD_NUMBER: _builtins.int
     OPTIONAL_FIELD_NUMBER: _builtins.int
     FOUND_FIELD_NUMBER: _builtins.int
+    ADVANCED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     type: _builtins.str
     """One of the types in docs/reference/modules.md."""
@@ -1311,6 +1324,8 @@ class Question(_message.Message):
     optional: _builtins.bool
     found: _builtins.bool
     """If the answer is left empty, it is detected on the server where the command runs."""
+    advanced: _builtins.bool
+    """The default suits most users."""
     @_builtins.property
     def title(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     @_builtins.property
@@ -1337,10 +1352,11 @@ class Question(_message.Message):
         when: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         optional: _builtins.bool = ...,
         found: _builtins.bool = ...,
+        advanced: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["default", b"default", "found", b"found", "help", b"help", "name", b"name", "of", b"of", "optional", b"optional", "title", b"title", "type", b"type", "when", b"when"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["advanced", b"advanced", "default", b"default", "found", b"found", "help", b"help", "name", b"name", "of", b"of", "optional", b"optional", "title", b"title", "type", b"type", "when", b"when"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1376,9 +1392,12 @@ class MakeRequest(_message.Message):
     GROUP_FIELD_NUMBER: _builtins.int
     NODES_FIELD_NUMBER: _builtins.int
     ANSWERS_FIELD_NUMBER: _builtins.int
+    ARCHIVE_FIELD_NUMBER: _builtins.int
     module: _builtins.str
     group: _builtins.str
     """The name of the group."""
+    archive: _builtins.bytes
+    """A file from "hasys module pack", which replaces the built-in module."""
     @_builtins.property
     def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The preferred node comes first."""
@@ -1392,10 +1411,11 @@ class MakeRequest(_message.Message):
         group: _builtins.str = ...,
         nodes: _abc.Iterable[_builtins.str] | None = ...,
         answers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        archive: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answers", b"answers", "group", b"group", "module", b"module", "nodes", b"nodes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answers", b"answers", "archive", b"archive", "group", b"group", "module", b"module", "nodes", b"nodes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -62,11 +62,16 @@ def resolve_unit(name: str) -> UnitStatus:
                 unit=unit,
             )
         )
-    if any(fnmatch(unit, pattern) for pattern in _MACHINE_UNITS):
+    if is_machine_unit(unit):
         raise Refused(
             msg("protect.machine_unit", "{unit} cannot be protected, because every node needs its own", unit=unit)
         )
     return status
+
+
+def is_machine_unit(unit: str) -> bool:
+    """Return whether every node needs this service for itself."""
+    return any(fnmatch(unit, pattern) for pattern in _MACHINE_UNITS)
 
 
 def _find_postgresql_unit() -> UnitStatus | None:

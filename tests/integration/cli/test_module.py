@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
@@ -360,3 +361,22 @@ def test_service_gets_separate_address_at_remote_site_and_stores_it(
 def test_show_does_not_list_a_conditional_parameter_as_required(hasys: Run) -> None:
     rows = {row[0]: row for line in hasys("module", "show", "mariadb").stdout.splitlines() if (row := line.split())}
     assert (rows["address"][2], rows["cloud-servers"][2]) == ("required", "conditional")
+
+
+def test_preview_as_json_changes_nothing_and_pins_the_installation(
+    hasys: Run, server_commands: list[tuple[str, str]]
+) -> None:
+    install = (*INSTALL_MARIADB, "--display-name", "고객 DB")
+    preview = json.loads(hasys(*install, "--dry-run", "-o", "json").stdout)
+    assert preview["objects"][0]["metadata"] == {"name": "mariadb", "labels": {"hasys.display": "고객 DB"}}
+    assert (preview["preparation"], preview["obstacles"]) == (["systemctl disable --now mariadb.service"], [])
+
+    refused = hasys(*install, "--set", "folder=/srv/other", "--expect", preview["fingerprint"], "--yes")
+    assert has_message(refused.stderr, "cli_module.proposal_changed")
+    assert not any("disable" in command for _, command in server_commands)
+    assert hasys(*install, "--expect", preview["fingerprint"], "--dry-run").exit_code == 0
+
+
+def test_preview_as_json_reports_a_refusal_as_an_obstacle(hasys: Run) -> None:
+    result = hasys(*INSTALL_MARIADB, "--node", "w", "--dry-run", "-o", "json")
+    assert has_message(json.loads(result.stdout)["obstacles"][0], "module_install.ineligible_node")

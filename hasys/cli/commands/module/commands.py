@@ -16,7 +16,9 @@ from hasys.cli.cluster_context_selection import context_option, current_cluster_
 from hasys.cli.commands.apply import ApplyRequest
 from hasys.cli.commands.module import parameters, sources
 from hasys.cli.commands.module.plan_summary import print_install_summary, print_restart_notice
+from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_options, report_proposal
 from hasys.cli.commands.module.sources import localized
+from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.output.printing import print_message, print_table
@@ -108,6 +110,7 @@ def show(name: str) -> None:
 )
 @site_address_option
 @click.option("--group", default="", metavar="NAME", help="Name of the group. Default: the module's name.")
+@display_name_option
 @click.option(
     "--node",
     "nodes",
@@ -124,12 +127,14 @@ def show(name: str) -> None:
     metavar="FINGERPRINT",
     help="Fingerprint of the key that signed the module file. The key is trusted from now on.",
 )
+@click.option("--dry-run", is_flag=True, help="Check the servers and show the proposal, without changing anything.")
 @click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@proposal_options
 @timeout_option("5m", "until everything is running")
 @context_option
 def install(
-    name: str, settings: Sequence[str], elsewhere: Sequence[str], group: str, nodes: Sequence[str], out: Path | None,
-    key: str, yes: bool, timeout: float,
+    name: str, settings: Sequence[str], elsewhere: Sequence[str], group: str, display_name: str, nodes: Sequence[str],
+    out: Path | None, key: str, dry_run: bool, yes: bool, output: str, expect: str, timeout: float,
 ) -> None:  # fmt: skip
     """Make a service highly available with a module.
 
@@ -141,17 +146,11 @@ def install(
     'hasys docs protect-a-service'.
     """
     definition = sources.load_module(name, partial(_confirm_trust_in_signer, key))
-    _install(
-        definition,
-        group or definition.name,
-        settings,
-        elsewhere,
-        nodes,
-        out,
-        yes=yes,
-        timeout=timeout,
-        is_upgrade=False,
-    )
+    with report_proposal(output, expect, dry_run=dry_run) as report:
+        _install(
+            definition, group or definition.name, settings, elsewhere, nodes, out, report, dry_run=dry_run, yes=yes,
+            timeout=timeout, is_upgrade=False, display_name=display_name,
+        )  # fmt: skip
 
 
 @module.command()
@@ -173,12 +172,15 @@ def install(
     metavar="FINGERPRINT",
     help="Fingerprint of the key that signed the module file. The key is trusted from now on.",
 )
+@click.option("--dry-run", is_flag=True, help="Check the servers and show the proposal, without changing anything.")
 @click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@proposal_options
 @timeout_option("5m", "until everything is running")
 @context_option
 def upgrade(
-    group: str, settings: Sequence[str], elsewhere: Sequence[str], name: str, key: str, yes: bool, timeout: float
-) -> None:
+    group: str, settings: Sequence[str], elsewhere: Sequence[str], name: str, key: str, dry_run: bool, yes: bool,
+    output: str, expect: str, timeout: float,
+) -> None:  # fmt: skip
     """Upgrade a group to the current version of its module.
 
     Use --set to change parameters. Only new parameters are prompted for. The resources and monitors that you added
@@ -205,7 +207,11 @@ def upgrade(
                 module=definition.name,
             )
         )
-    _install(definition, group, settings, elsewhere, (), None, yes=yes, timeout=timeout, is_upgrade=True)
+    with report_proposal(output, expect, dry_run=dry_run) as report:
+        _install(
+            definition, group, settings, elsewhere, (), None, report, dry_run=dry_run, yes=yes, timeout=timeout,
+            is_upgrade=True,
+        )  # fmt: skip
 
 
 @module.command("new")
@@ -321,7 +327,8 @@ def _confirm_trust_in_signer(expected: str, module_name: str, signer: str) -> bo
 
 def _install(
     definition: Module, group: str, settings: Sequence[str], site_addresses: Sequence[str],
-    requested_nodes: Sequence[str], out: Path | None, *, yes: bool, timeout: float, is_upgrade: bool,
+    requested_nodes: Sequence[str], out: Path | None, report: ProposalReport, *, dry_run: bool, yes: bool,
+    timeout: float, is_upgrade: bool, display_name: str = "",
 ) -> None:  # fmt: skip
     """Collect the parameters, check and prepare the servers, and apply the manifest or write it to ``out``."""
     if out is not None and out.exists():
@@ -344,10 +351,13 @@ def _install(
             manifest_only=out is not None, on_progress=print_message,
         )
     )  # fmt: skip
+    plan = replace(plan, manifest=with_display_name(plan.manifest, display_name))
+    report.propose(plan.manifest, load_manifest(definition, plan.manifest).objects, plan.values)
+    report.preparation, report.restart_on = list(plan.steps), plan.restart_on
     if plan.addresses is not None:
         plan.addresses.report_site_address_hints(echo)
     for line in plan.warnings:
-        warn(line)
+        report.warn(line)
     if out is not None:
         create_and_sync_file(out, plan.manifest, PUBLIC_MODE)
         for step in plan.steps:
@@ -356,15 +366,18 @@ def _install(
         return
     manifests = run_with_client(lambda cluster: manifests_to_apply(cluster, plan))
     # Dry-run even with --yes: a rejection by the cluster must be known before any service is stopped.
-    if is_upgrade and not yes:
+    if is_upgrade and (dry_run or not yes):
         request = ApplyRequest(manifests, dry_run=True, prune=bool(plan.obsolete), wait=False, timeout=timeout)
         run_with_client(request.run_with_text_output)
+        report.changes = run_with_client(request.preview) if dry_run else []
     else:
         run_with_client(lambda cluster: validate_plan(cluster, plan, timeout))
     print_restart_notice(plan, group)
+    if (dry_run or not yes) and not is_upgrade:
+        print_install_summary(plan, group, manifests)
+    if dry_run:
+        return
     if not yes:
-        if not is_upgrade:
-            print_install_summary(plan, group, manifests)
         _confirm()
     run_with_client(
         lambda cluster: execute_install(

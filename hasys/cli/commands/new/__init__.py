@@ -12,6 +12,7 @@ from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
+from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
 from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -60,6 +61,7 @@ def new() -> None:
 @click.option(
     "--out", type=click.Path(path_type=Path), metavar="FILE", help="Manifest file to write. Default: GROUP.yaml."
 )
+@display_name_option
 @click.option("--apply", "at_once", is_flag=True, help="Also apply the manifest, and wait until everything is running.")
 @context_option
 def postgresql(
@@ -71,6 +73,7 @@ def postgresql(
     elsewhere: Sequence[str],
     group: str,
     out: Path | None,
+    display_name: str,
     at_once: bool,
 ) -> None:
     """Set up a PostgreSQL that is replicated to every server.
@@ -113,6 +116,8 @@ def postgresql(
         replicated_postgresql.prepare(
             cluster, address, read_address, alone, group, file, will_apply=at_once, site_addresses=elsewhere
         )
+    if display_name:
+        file.write_text(with_display_name(file.read_text("utf-8"), display_name), "utf-8")
     if at_once:
         from hasys.cli.commands.apply import apply
 

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Sequence
+from dataclasses import asdict
 
 import click
 from rich.cells import cell_len
 
-from hasys.cli.output.printing import print_message
+from hasys.cli.output.printing import print_json, print_message, print_table
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import ServiceProfile
+from hasys.node.protection.candidates import Candidate
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -25,6 +27,15 @@ def confirm(*, default: bool) -> None:
     if not can_prompt():
         raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
     click.confirm(translate(msg("cli_module.confirm_apply", "Apply this?")), default=default, abort=True)
+
+
+def print_candidates(candidates: Sequence[Candidate], output: str) -> None:
+    """Print the services that could be protected."""
+    if output == "json":
+        print_json({"services": list(map(asdict, candidates))})
+    else:
+        rows = [(item.unit, ", ".join(item.ports) or "-", item.description) for item in candidates]
+        print_table(("SERVICE", "PORTS", "DESCRIPTION"), rows)
 
 
 def print_service(profile: ServiceProfile) -> None:

@@ -14,7 +14,9 @@ import click
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.module import parameters
+from hasys.cli.commands.module.proposal_report import ProposalReport, proposal_options, report_proposal
 from hasys.cli.commands.module.sources import localized
+from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.commands.protect import proposal
@@ -28,7 +30,13 @@ from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Module
 from hasys.node.protection import inspection
 from hasys.node.protection.address import complete_address, list_local_addresses
-from hasys.node.protection.module_choice import choose_module, find_data_outside, find_postgresql_directory
+from hasys.node.protection.candidates import list_candidates
+from hasys.node.protection.module_choice import (
+    ModuleChoice,
+    choose_module,
+    find_data_outside,
+    find_postgresql_directory,
+)
 from hasys.util.files import create_and_sync_file
 from hasys.workflows import modules, service_manifest
 from hasys.workflows import protect as workflow
@@ -51,13 +59,17 @@ class _Request:
     force: bool
     yes: bool
     timeout: float
+    display_name: str
+    report: ProposalReport
 
 
 @click.command()
-@click.argument("unit")
+@click.argument("unit", required=False)
+@click.option("--list", "list_only", is_flag=True, help="Only list the running services of this server.")
 @click.option("--address", default="", metavar="ADDRESS", help="Unused address for the clients, such as 192.0.2.120.")
 @site_address_option
 @click.option("--group", default="", metavar="NAME", help="Name of the group. Default: the name of the service.")
+@display_name_option
 @click.option(
     "--node", "nodes", multiple=True, metavar="NODE",
     help="Another server that may run the service. Can be repeated. Default: all servers.",
@@ -80,12 +92,13 @@ class _Request:
     "--out", type=click.Path(path_type=Path), metavar="FILE", help="Also write the group's manifest to this new file."
 )
 @click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
+@proposal_options
 @timeout_option("10m", "until the service is running")
 @context_option
 def protect(
-    unit: str, address: str, elsewhere: Sequence[str], group: str, nodes: Sequence[str], added: Sequence[str],
-    skipped: Sequence[str], settings: Sequence[str], no_module: bool, force: bool, dry_run: bool, out: Path | None,
-    yes: bool, timeout: float,
+    unit: str | None, list_only: bool, address: str, elsewhere: Sequence[str], group: str, display_name: str,
+    nodes: Sequence[str], added: Sequence[str], skipped: Sequence[str], settings: Sequence[str], no_module: bool,
+    force: bool, dry_run: bool, out: Path | None, yes: bool, output: str, expect: str, timeout: float,
 ) -> None:  # fmt: skip
     """Make a running systemd service highly available.
 
@@ -97,43 +110,66 @@ def protect(
     """
     if os.geteuid() != 0:
         raise Refused(msg("volume_step.root_required", "this command requires root; run it as root or with sudo"))
+    if list_only:
+        proposal.print_candidates(list_candidates(), output)
+        return
+    if unit is None:
+        raise click.UsageError(msg("protect.unit_required", "name the service; 'hasys protect --list' lists them"))
     if out is not None and out.exists():
         raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=out))
+    name = group or service_manifest.default_group_name(unit)
+    with report_proposal(output, expect, dry_run=dry_run) as report:
+        profile, selected = _inspect(unit, name, nodes, added, skipped)
+        report.unit, report.ports = profile.unit, list(dict.fromkeys(map(str, profile.listeners)))
+        choice = None if no_module or added or skipped else choose_module(profile)
+        if settings and choice is None:
+            raise click.UsageError(msg("protect.set_without_module", "--set applies only if a module is used"))
+        proposal.print_service(profile)
+        virtual_ip = _choose_address(address, profile, is_required=choice is not None)
+        request = _Request(
+            profile, name, selected, virtual_ip, elsewhere, out, dry_run, force, yes, timeout, display_name, report
+        )
+        if choice is not None and (values := _resolve_module_values(request, choice, settings)) is not None:
+            _protect_with_module(request, builtin_modules()[choice.name], values)
+        else:
+            _protect_without_module(request)
+
+
+def _inspect(
+    unit: str, group: str, nodes: Sequence[str], added: Sequence[str], skipped: Sequence[str]
+) -> tuple[ServiceProfile, list[str]]:
+    """Return the profile of a service that is not protected yet, and the nodes of its group."""
     local_node = local_node_name()
     candidate = inspection.resolve_unit(unit)
     database = find_postgresql_directory(candidate["Id"])
     run_with_client(lambda cluster: workflow.check_not_protected(cluster, candidate["Id"], database=database))
     status = inspection.find_running_unit(candidate)
-    name = group or service_manifest.default_group_name(unit)
-    run_with_client(lambda cluster: workflow.check_not_protected(cluster, status["Id"], name))
+    run_with_client(lambda cluster: workflow.check_not_protected(cluster, status["Id"], group))
     selected = run_with_client(lambda cluster: workflow.select_nodes(cluster, local_node, nodes))
-    profile = inspection.inspect_service(status, local_node, added, skipped)
-    choice = None if no_module or added or skipped else choose_module(profile)
-    if settings and choice is None:
-        raise click.UsageError(msg("protect.set_without_module", "--set applies only if a module is used"))
-    proposal.print_service(profile)
-    virtual_ip = _choose_address(address, profile, is_required=choice is not None)
-    request = _Request(profile, name, selected, virtual_ip, elsewhere, out, dry_run, force, yes, timeout)
-    if choice is not None:
-        definition = builtin_modules()[choice.name]
-        explicit = {"address": str(virtual_ip), **choice.values, **parameters.parse_set_arguments(settings, definition)}
-        values = parameters.resolve_values(definition, explicit, {}, name, interactive=False)
-        outside = find_data_outside(profile, values["folder"]) if "folder" in values else []
-        if outside:
-            warn(
-                msg(
-                    "protect.data_outside_module",
-                    "the module {module} would not replicate {path}",
-                    module=definition.name,
-                    path=outside[0],
-                )
+    return inspection.inspect_service(status, local_node, added, skipped), selected
+
+
+def _resolve_module_values(request: _Request, choice: ModuleChoice, settings: Sequence[str]) -> dict[str, str] | None:
+    """Return the parameters of the module, or None if the module would leave some of the service's data behind."""
+    definition = builtin_modules()[choice.name]
+    given = parameters.parse_set_arguments(settings, definition)
+    explicit = {"address": str(request.address), **choice.values, **given}
+    values = parameters.resolve_values(definition, explicit, {}, request.group, interactive=False)
+    outside = find_data_outside(request.profile, values["folder"]) if "folder" in values else []
+    if outside:
+        request.report.warn(
+            msg(
+                "protect.data_outside_module",
+                "the module {module} would not replicate {path}",
+                module=definition.name,
+                path=outside[0],
             )
-        if not outside or (settings and force):
-            _protect_with_module(request, definition, values)
-            return
-        if settings:
-            raise Refused(msg("protect.move_data", "move that file to {path}, or omit --set", path=values["folder"]))
-    _protect_without_module(request)
+        )
+    if not outside or (settings and request.force):
+        return values
+    if settings:
+        raise Refused(msg("protect.move_data", "move that file to {path}, or omit --set", path=values["folder"]))
+    return None
 
 
 def _choose_address(text: str, profile: ServiceProfile, *, is_required: bool) -> VirtualAddress | None:
@@ -152,14 +188,19 @@ def _protect_without_module(request: _Request) -> None:
             cluster, profile, request.group, request.nodes, request.address, request.site_addresses
         )
     )
-    proposal.print_group(request.group, workflow.load_manifest(plan.manifest).objects)
+    plan = replace(plan, manifest=with_display_name(plan.manifest, request.display_name))
+    objects = workflow.load_manifest(plan.manifest).objects
+    request.report.propose(plan.manifest, objects)
+    proposal.print_group(request.group, objects)
     if not profile.data_directories:
-        warn(msg("protect.no_data", "no data directory was found; data that is only in memory is lost at each move"))
+        request.report.warn(
+            msg("protect.no_data", "no data directory was found; data that is only in memory is lost at each move")
+        )
     if plan.addresses is not None:
         plan.addresses.report_site_address_hints(echo)
         ports = service_manifest.udp_ports_without_reply_address(profile)
         if ports and not service_manifest.can_route_replies(plan.addresses):
-            warn(
+            request.report.warn(
                 msg(
                     "protect.udp_reply_address",
                     "replies from UDP port {port} may not come from the virtual IP; configure the service to listen "
@@ -198,11 +239,13 @@ def _protect_with_module(request: _Request, definition: Module, values: dict[str
             on_progress=print_message,
         )
     )  # fmt: skip
+    plan = replace(plan, manifest=with_display_name(plan.manifest, request.display_name))
     manifests = modules.load_manifest(definition, plan.manifest)
+    request.report.propose(plan.manifest, manifests.objects, plan.values)
     run_with_client(lambda cluster: workflow.check_manifests(cluster, manifests))
     proposal.print_group(group, manifests.objects)
     for line in plan.warnings:
-        warn(line)
+        request.report.warn(line)
     if plan.addresses is not None:
         plan.addresses.report_site_address_hints(echo)
     if plan.volume is not None:
@@ -239,8 +282,9 @@ def _check_findings(request: _Request, profile: ServiceProfile) -> None:
     others = run_with_client(lambda cluster: workflow.check_other_nodes(cluster, request.nodes, profile.prerequisites))
     obstacles = (*profile.findings.obstacles, *others.obstacles)
     for line in (*profile.findings.warnings, *others.warnings, *(obstacles if request.force else ())):
-        warn(line)
+        request.report.warn(line)
     if obstacles and not request.force:
+        request.report.obstacles += obstacles
         summary = msg("protect.obstacles", "nothing was changed; fix the following, then run this command again")
         raise Refused(concat(summary, *(concat("\n", line) for line in obstacles)))
 

@@ -1,0 +1,112 @@
+"""The proposal of ``hasys protect`` and ``hasys module`` as JSON, from which the web manager builds its preview."""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, redirect_stdout
+from dataclasses import dataclass, field
+
+import click
+
+from hasys.api.schema.render import manifest_of
+from hasys.cli.cluster_context_selection import CommandFunction
+from hasys.cli.output.printing import output_option, print_json
+from hasys.cli.output_translation import translate, warn
+from hasys.model.coded_messages import CodedText, msg
+from hasys.model.errors import Refused
+from hasys.v1 import objects_pb2 as pb
+
+_FIXABLE_OBSTACLES = ("protect.account_missing", "protect.packages_missing")
+"""The obstacles whose command only adds something to a node, so that it is safe to run without reading more."""
+
+
+@dataclass(slots=True)
+class ProposalReport:
+    """Collects what a command has found and what it would do."""
+
+    expected_fingerprint: str = ""
+    """The fingerprint of the proposal that the user has confirmed, if there is one."""
+    fingerprint: str = ""
+    unit: str = ""
+    ports: list[str] = field(default_factory=list)
+    parameters: dict[str, str] = field(default_factory=dict)
+    objects: list[dict[str, object]] = field(default_factory=list)
+    changes: list[dict[str, object]] = field(default_factory=list)
+    preparation: list[str] = field(default_factory=list)
+    restart_on: str = ""
+    warnings: list[str] = field(default_factory=list)
+    obstacles: list[str] = field(default_factory=list)
+
+    def warn(self, text: str) -> None:
+        """Print a warning, and add it to the report."""
+        warn(text)
+        self.warnings.append(text)
+
+    def propose(self, manifest: str, objects: Iterable[pb.Object], parameters: Mapping[str, str] | None = None) -> None:
+        """Record the proposed group. Raises :class:`Refused` if the user has confirmed another one."""
+        self.fingerprint = hashlib.sha256(manifest.encode()).hexdigest()[:12]
+        self.objects, self.parameters = list(map(manifest_of, objects)), dict(parameters or {})
+        if self.expected_fingerprint not in ("", self.fingerprint):
+            raise Refused(
+                msg(
+                    "cli_module.proposal_changed",
+                    "nothing was changed, because the proposal now differs from the one that was confirmed; "
+                    "preview it again",
+                )
+            )
+
+    def to_json(self) -> dict[str, object]:
+        return {
+            "fingerprint": self.fingerprint,
+            "unit": self.unit,
+            "ports": self.ports,
+            "parameters": self.parameters,
+            "objects": self.objects,
+            "changes": self.changes,
+            "preparation": self.preparation,
+            "restartOn": self.restart_on,
+            "warnings": list(map(translate, self.warnings)),
+            "obstacles": list(map(translate, self.obstacles)),
+            "fixes": find_fixes(self.obstacles),
+        }
+
+
+def find_fixes(obstacles: Iterable[str]) -> dict[str, list[str]]:
+    """Return, for each node, the shell commands that remove obstacles of the form ``NODE: TEXT``, in order."""
+    fixes: dict[str, list[str]] = {}
+    for obstacle in obstacles:
+        for _, text in obstacle.pieces if isinstance(obstacle, CodedText) else ():
+            if isinstance(text, CodedText) and text.code in _FIXABLE_OBSTACLES:
+                command = str(text.arguments["command"])
+                if text.code == "protect.packages_missing":
+                    command = command.replace(" install ", " install -y ", 1)
+                fixes.setdefault(obstacle.partition(":")[0], []).append(command)
+    return fixes
+
+
+def proposal_options(command: CommandFunction) -> CommandFunction:
+    """Add the options ``--output`` and ``--expect``."""
+    expect = click.option(
+        "--expect", default="", metavar="FINGERPRINT",
+        help="Change nothing unless the proposal still has this fingerprint, which --dry-run -o json prints.",
+    )  # fmt: skip
+    return output_option("text", "json")(expect(command))
+
+
+@contextmanager
+def report_proposal(output: str, expect: str, *, dry_run: bool) -> Iterator[ProposalReport]:
+    """Yield a new report. With JSON output, print it afterward, and report a refusal as an obstacle."""
+    report = ProposalReport(expect)
+    if output != "json":
+        yield report
+        return
+    if not dry_run:
+        raise click.UsageError(msg("cli_module.json_needs_dry_run", "-o json applies only with --dry-run"))
+    try:
+        with redirect_stdout(sys.stderr):
+            yield report
+    except Refused as error:
+        report.obstacles = report.obstacles or [str(error)]
+    print_json(report.to_json())

@@ -1,0 +1,29 @@
+"""List the running services that ``hasys protect`` could protect."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from hasys.node.protection import processes
+from hasys.node.protection.inspection import is_machine_unit
+from hasys.node.protection.programs import query, show_unit
+
+
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """A running service."""
+
+    unit: str
+    description: str
+    ports: tuple[str, ...]
+
+
+def list_candidates() -> list[Candidate]:
+    """Return the services of this machine that have processes. Those with a port come first."""
+    listing = query("systemctl", "list-units", "--type=service", "--state=active", "--plain", "--no-legend", "--full")
+    candidates = []
+    for unit in (line.split()[0] for line in listing.splitlines() if line.strip()):
+        if not is_machine_unit(unit) and (pids := processes.list_unit_processes(status := show_unit(unit))):
+            listeners = processes.find_listeners(processes.inspect_processes(pids).sockets)
+            candidates.append(Candidate(unit, status["Description"], tuple(dict.fromkeys(map(str, listeners)))))
+    return sorted(candidates, key=lambda item: (not item.ports, item.unit))
