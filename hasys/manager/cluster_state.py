@@ -16,7 +16,7 @@ from hasys.api.schema.kinds import KINDS, Ref, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
-from hasys.api.schema.virtual_ip_interfaces import applies_to_node
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.manager.group_name_redaction import Redactor
 from hasys.manager.history.search_index_tokenizer import PUBLIC_REASONS, visibility_scope
 from hasys.manager.v1 import manager_pb2 as pb
@@ -221,17 +221,21 @@ class ClusterState:
         if (since := self._serving_changed_at(view, stored)) is not None:
             update.since.FromMicroseconds(since)
         replication: dict[str, str] = {}
+        interfaces: set[str] = set()
         for member in view.resources:
             obj = self._objects.get(Ref(member.kind, view.name, member.name))
             if obj is None:
                 continue
             if member.kind == "VirtualIP" and self._is_address_in_use(obj.virtual_ip.spec, view):
                 update.addresses.append(obj.virtual_ip.spec.address.partition("/")[0])
+            if member.kind == "VirtualIP":
+                interfaces.update(_list_interfaces(obj.virtual_ip.spec))
             body = unwrap_resource(obj)
             for node, replica in body.status.copies.items() if body is not None else ():
                 replication[f"{member.name}/{node}"] = self._replica_state(node, replica.state, member)
             for reported in member.copies:  # for a directory, the primary knows more than each replica
                 replication[f"{member.name}/{reported.node}"] = _describe_replica(reported)
+        update.interfaces.extend(sorted(interfaces))
         if replication:
             set_prose(update, replication=replication)
         return update
@@ -325,6 +329,13 @@ class ClusterState:
                 update.events.append(redactor.redact_event(event))
         sent.event = sent.revision = self.revision
         return update
+
+
+def _list_interfaces(spec: objects.VirtualIPSpec) -> list[str]:
+    """Return the interfaces of a virtual IP in the form of ``GroupNews.interfaces``."""
+    if spec.interface.name and not spec.nodes:
+        return [spec.interface.name]
+    return [f"{node}/{name}" for node in spec.nodes or spec.interface.per_node if (name := interface_on(spec, node))]
 
 
 def _describe_replica(replica: api.CopyView) -> str:

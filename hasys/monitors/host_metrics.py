@@ -17,6 +17,7 @@ from hasys.monitors.interface_throughput_check import RateMeter
 from hasys.v1 import monitors_pb2 as mpb
 
 _MODEL_FILES = ("/sys/class/dmi/id/product_name", "/proc/device-tree/model")
+MAX_DISK_MODELS = 4
 
 
 class HostMetrics:
@@ -58,7 +59,15 @@ def read_host_facts() -> mpb.HostFacts:
         processor=_read_cpu_model() or platform.machine(),
         processors=psutil.cpu_count() or 1,
         memory=psutil.virtual_memory().total,
+        disks=_read_disk_models(),
     )
+
+
+def _read_disk_models() -> list[str]:
+    """Return the distinct models of the fixed disks. Virtual disks often have none."""
+    disks = (disk for disk in Path("/sys/block").glob("*") if read_value(f"{disk}/removable") != "1")
+    models = {read_value(f"{disk}/device/model")[:40] for disk in disks}
+    return sorted(models - {""})[:MAX_DISK_MODELS]
 
 
 def _read_disk_counters() -> dict[str, tuple[int, int]]:

@@ -67,6 +67,8 @@ class InterfaceHealth:
         self._damper = FlapDamper()
         self._unanswered: dict[Neighbor, int] = {}
         """The number of unanswered probes per neighbor, including the one just sent."""
+        self._replied: set[Neighbor] = set()
+        """The neighbors that have replied since their probes began."""
 
     def record_probe(self, neighbor: Neighbor) -> None:
         """Record that a probe was sent to ``neighbor``."""
@@ -74,7 +76,15 @@ class InterfaceHealth:
 
     def record_packet_from(self, address: str) -> None:
         """Record a packet from ``address``, whether it was a reply or unsolicited."""
-        self._unanswered |= {n: 0 for n in self._unanswered if n.address == address}
+        senders = [n for n in self._unanswered if n.address == address]
+        self._unanswered |= dict.fromkeys(senders, 0)
+        self._replied.update(senders)
+
+    def is_responding(self, neighbor: Neighbor) -> bool | None:
+        """Return whether ``neighbor`` responds to probes, or None if the probes have no result."""
+        if self._is_unreachable(neighbor):
+            return False
+        return True if neighbor in self._replied else None
 
     @property
     def has_suspect_neighbor(self) -> bool:
@@ -86,6 +96,7 @@ class InterfaceHealth:
         if link_error:
             self._unanswered.clear()  # give all neighbors time to reply after recovery
         self._unanswered = {n: count for n, count in self._unanswered.items() if n in neighbors}
+        self._replied.intersection_update(self._unanswered)
         fault = (
             InterfaceFault(self.interface, FaultLevel.LINK, link_error)
             if link_error

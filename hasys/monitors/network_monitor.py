@@ -32,6 +32,7 @@ from hasys.monitors.interface_health import InterfaceHealth, Neighbor
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.virtual_ip.driver import AddressProbe
 from hasys.resources.virtual_ip.network_interfaces import alternative_name_fault
+from hasys.v1 import monitors_pb2 as mpb
 
 log = logging.getLogger(__name__)
 
@@ -132,6 +133,17 @@ class NetworkMonitor:
         if state is not None and link is not None and _send_probe(state, address, link.mac, anonymous=True):
             await anyio.sleep(PROBE_TIMEOUT_SECONDS)
             self._receive_packets()
+
+    # ------------------------------------------------------------ metrics
+    def add_metrics(self, metrics: mpb.NodeFigures) -> None:
+        """Add the monitored interfaces with their gateways, and the interfaces of ``metrics`` that have no link."""
+        for name, state in sorted(self._interfaces.items()):
+            interface = metrics.interfaces.add(name=name)
+            for gateway in (neighbor for neighbor in state.neighbors if not neighbor.member):
+                interface.gateways.add(address=gateway.address, responds=state.health.is_responding(gateway))
+        for name in sorted(set(metrics.addresses.values())):
+            if (link := self._links.link(name)) is not None and not (link.up and link.carrier):
+                metrics.links_down.append(name)
 
     # ------------------------------------------------------------ lifecycle
     def request_refresh(self) -> None:

@@ -73,6 +73,7 @@ from hasys.reconciler.store_client import StoreClient, merge_initial_listing
 from hasys.reconciler.supervision import SupervisionTracker
 from hasys.reconciler.two_node_standby_groups_sender import StandbyGroupsSender
 from hasys.reconciler.virtual_ip_index import AddressIndex
+from hasys.reconciler.volume_metrics import VolumeMetrics
 from hasys.reconciler.work_queue import FORGET, WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
@@ -83,6 +84,7 @@ from hasys.resources.preflight import Preflight
 from hasys.resources.registry import DriverFactory
 from hasys.resources.systemd_unit.systemctl import Systemctl, node_unit_name
 from hasys.resources.virtual_ip.addresses import AddressTable
+from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.mounts import MountManager
 from hasys.util import group_state_files
 from hasys.util.cancellation import UnexpectedExit, run_until_cancelled
@@ -168,7 +170,9 @@ class Agent:
             self._non_virtual_addresses,
             lambda: self.readiness.problems,
             self.addresses.wait_for_unmanaged_change,
+            self._add_metrics,
         )
+        self.volume_metrics = VolumeMetrics(config.name, self.cache, DrbdAdmin().status)
         self.monitors = MonitorManager(monitor_dependencies, agent_state, tasks)
         self._cache_path = persistent_object_cache.cache_path(config)
         self.disk_cache = DiskCache(self._cache_path, self.cache)
@@ -399,6 +403,7 @@ class Agent:
             "policyfollower": self.policy.run,
             "standbys": self.standby_sender.run,
             "monitormanager": self.monitors.run,
+            "volumemetrics": self.volume_metrics.run,
             "standbyreadiness": self.readiness.run,
             "factreporter": self.fact_reporter.run,
             "networkwatcher": self.networks.run,
@@ -506,6 +511,10 @@ class Agent:
         for address in addresses & groups_by_address.keys():
             for name in groups_by_address[address]:
                 self.queue.wake(name)
+
+    def _add_metrics(self, metrics: mpb.NodeFigures) -> None:
+        self.networks.monitor.add_metrics(metrics)
+        self.volume_metrics.add_metrics(metrics)
 
     def _non_virtual_addresses(self) -> Mapping[str, str]:
         """Return this machine's addresses with their interfaces, excluding all virtual IPs."""

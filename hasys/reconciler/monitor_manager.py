@@ -72,6 +72,8 @@ class MonitorDependencies:
     """Returns the groups that could not run on this machine now, each with what is missing."""
     wait_for_address_change: Callable[[], Awaitable[None]] = anyio.sleep_forever
     """Returns when this machine's own addresses have changed."""
+    add_metrics: Callable[[mpb.NodeFigures], None] = lambda metrics: None
+    """Adds the metrics that other parts of the agent collect."""
 
 
 @dataclass(slots=True)
@@ -168,6 +170,7 @@ class MonitorManager:
         metrics.monitors.extend(self._metrics.values())
         metrics.own.extend(self._deps.own_processes())
         metrics.addresses.update(self._deps.addresses())
+        self._deps.add_metrics(metrics)
         set_prose(metrics, unable=self._deps.standby_problems())
         metrics.seen = version = self._node_resource_version()
         try:

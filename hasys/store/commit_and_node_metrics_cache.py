@@ -75,7 +75,9 @@ class StoreMetrics:
         stored.CopyFrom(metrics)
         del stored.monitors[MAX_ENTRIES:]
         del stored.own[MAX_PROCESSES:]
-        for table in (stored.traffic, stored.addresses, stored.unable):
+        del stored.interfaces[MAX_ENTRIES:]
+        del stored.links_down[MAX_ENTRIES:]
+        for table in (stored.traffic, stored.addresses, stored.unable, stored.volumes):
             for name in sorted(table)[MAX_ENTRIES:]:
                 del table[name]
         self._by_node[node] = self._clock(), stored

@@ -1758,6 +1758,26 @@ class NodeView(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class NetworkFaultsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAME_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
@@ -1774,6 +1794,9 @@ class NodeView(_message.Message):
     MAINTENANCE_FIELD_NUMBER: _builtins.int
     SITE_FIELD_NUMBER: _builtins.int
     MESSAGE_CODE_FIELD_NUMBER: _builtins.int
+    NETWORK_FAULTS_FIELD_NUMBER: _builtins.int
+    DISK_FAILED_FIELD_NUMBER: _builtins.int
+    AGENT_DOWN_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     role: _builtins.str
@@ -1787,6 +1810,10 @@ class NodeView(_message.Message):
     """The node's site. If empty, it is the first site."""
     message_code: _builtins.str
     """Identifies `message`: CertificateExpiring, PathFault, or empty. More may be added."""
+    disk_failed: _builtins.bool
+    """The disk that holds the node's store is not writable."""
+    agent_down: _builtins.bool
+    """The agent is not running, so `networks` and `figures` are not current."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -1817,6 +1844,12 @@ class NodeView(_message.Message):
     def lost(self) -> _containers.RepeatedCompositeFieldContainer[Global___WayView]:
         """The network paths to other nodes on which this node's heartbeats get no reply."""
 
+    @_builtins.property
+    def network_faults(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The type of each fault in `networks`: UNSTEADY (just recovered), GATEWAY (the gateway does not respond), SILENT (no
+        host responds) or LINK (the interface is down or has no carrier).
+        """
+
     def __init__(
         self,
         *,
@@ -1836,11 +1869,14 @@ class NodeView(_message.Message):
         maintenance: _builtins.str = ...,
         site: _builtins.str = ...,
         message_code: _builtins.str = ...,
+        network_faults: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        disk_failed: _builtins.bool = ...,
+        agent_down: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "guard", b"guard", "lease", b"lease"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "maintenance", b"maintenance", "message", b"message", "message_code", b"message_code", "name", b"name", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "agent_down", b"agent_down", "certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "disk_failed", b"disk_failed", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "maintenance", b"maintenance", "message", b"message", "message_code", b"message_code", "name", b"name", "network_faults", b"network_faults", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

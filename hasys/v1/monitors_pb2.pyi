@@ -1131,6 +1131,27 @@ class NodeFigures(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class VolumesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___VolumeFigures: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___VolumeFigures | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CPU_FIELD_NUMBER: _builtins.int
     MEMORY_FIELD_NUMBER: _builtins.int
     PROCESSES_FIELD_NUMBER: _builtins.int
@@ -1143,6 +1164,9 @@ class NodeFigures(_message.Message):
     SEEN_FIELD_NUMBER: _builtins.int
     UNABLE_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
+    INTERFACES_FIELD_NUMBER: _builtins.int
+    LINKS_DOWN_FIELD_NUMBER: _builtins.int
+    VOLUMES_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     cpu: _builtins.float
     """The usage of all processors, in percent."""
@@ -1181,6 +1205,18 @@ class NodeFigures(_message.Message):
     def disk(self) -> Global___DiskFigures:
         """The total of all disks. Absent if there is no disk."""
 
+    @_builtins.property
+    def interfaces(self) -> _containers.RepeatedCompositeFieldContainer[Global___InterfaceFigures]:
+        """The interfaces that the agent monitors, because a virtual IP uses them."""
+
+    @_builtins.property
+    def links_down(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The interfaces in `addresses` that are down or have no carrier."""
+
+    @_builtins.property
+    def volumes(self) -> _containers.MessageMap[_builtins.str, Global___VolumeFigures]:
+        """This node's DRBD replicas, by the UID of the ReplicatedVolume."""
+
     def __init__(
         self,
         *,
@@ -1196,15 +1232,157 @@ class NodeFigures(_message.Message):
         seen: _builtins.int = ...,
         unable: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         disk: Global___DiskFigures | None = ...,
+        interfaces: _abc.Iterable[Global___InterfaceFigures] | None = ...,
+        links_down: _abc.Iterable[_builtins.str] | None = ...,
+        volumes: _abc.Mapping[_builtins.str, Global___VolumeFigures] | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "host", b"host", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "codes", b"codes", "cpu", b"cpu", "disk", b"disk", "host", b"host", "memory", b"memory", "monitors", b"monitors", "own", b"own", "processes", b"processes", "seen", b"seen", "time", b"time", "traffic", b"traffic", "unable", b"unable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "codes", b"codes", "cpu", b"cpu", "disk", b"disk", "host", b"host", "interfaces", b"interfaces", "links_down", b"links_down", "memory", b"memory", "monitors", b"monitors", "own", b"own", "processes", b"processes", "seen", b"seen", "time", b"time", "traffic", b"traffic", "unable", b"unable", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NodeFigures: _TypeAlias = NodeFigures  # noqa: Y015
+
+@_typing.final
+class InterfaceFigures(_message.Message):
+    """Describes a monitored interface. Its faults are in NodeView."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    GATEWAYS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    @_builtins.property
+    def gateways(self) -> _containers.RepeatedCompositeFieldContainer[Global___GatewayFigures]: ...
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        gateways: _abc.Iterable[Global___GatewayFigures] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gateways", b"gateways", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___InterfaceFigures: _TypeAlias = InterfaceFigures  # noqa: Y015
+
+@_typing.final
+class GatewayFigures(_message.Message):
+    """Holds the result of the probes of a default gateway."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    RESPONDS_FIELD_NUMBER: _builtins.int
+    address: _builtins.str
+    responds: _builtins.bool
+    """Absent if the probes have no result yet, or cannot be sent."""
+    def __init__(
+        self,
+        *,
+        address: _builtins.str = ...,
+        responds: _builtins.bool | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_responds", b"_responds", "responds", b"responds"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_responds", b"_responds", "address", b"address", "responds", b"responds"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__responds: _TypeAlias = _typing.Literal["responds"]  # noqa: Y015
+    _WhichOneofArgType__responds: _TypeAlias = _typing.Literal["_responds", b"_responds"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__responds) -> _WhichOneofReturnType__responds | None: ...
+
+Global___GatewayFigures: _TypeAlias = GatewayFigures  # noqa: Y015
+
+@_typing.final
+class VolumeFigures(_message.Message):
+    """Holds the state of a node's DRBD replica, in DRBD's own terms."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROLE_FIELD_NUMBER: _builtins.int
+    DISK_FIELD_NUMBER: _builtins.int
+    SIZE_FIELD_NUMBER: _builtins.int
+    PEERS_FIELD_NUMBER: _builtins.int
+    BLOCKED_FIELD_NUMBER: _builtins.int
+    role: _builtins.str
+    """Primary | Secondary. Empty if the volume is not up on the node."""
+    disk: _builtins.str
+    """UpToDate | Inconsistent | Outdated | Diskless | ..."""
+    size: _builtins.int
+    """In bytes. 0 if unknown."""
+    blocked: _builtins.bool
+    """DRBD has suspended I/O or has no quorum."""
+    @_builtins.property
+    def peers(self) -> _containers.RepeatedCompositeFieldContainer[Global___VolumePeerFigures]: ...
+    def __init__(
+        self,
+        *,
+        role: _builtins.str = ...,
+        disk: _builtins.str = ...,
+        size: _builtins.int = ...,
+        peers: _abc.Iterable[Global___VolumePeerFigures] | None = ...,
+        blocked: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "disk", b"disk", "peers", b"peers", "role", b"role", "size", b"size"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VolumeFigures: _TypeAlias = VolumeFigures  # noqa: Y015
+
+@_typing.final
+class VolumePeerFigures(_message.Message):
+    """Describes the connection of a DRBD replica to another replica."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    CONNECTED_FIELD_NUMBER: _builtins.int
+    IN_SYNC_FIELD_NUMBER: _builtins.int
+    OUT_OF_SYNC_FIELD_NUMBER: _builtins.int
+    RATE_FIELD_NUMBER: _builtins.int
+    SECONDS_LEFT_FIELD_NUMBER: _builtins.int
+    STALLED_SECONDS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The name in drbd.conf. Empty for DRBD 8.4."""
+    state: _builtins.str
+    """Connected | Established | SyncSource | SyncTarget | StandAlone | ..."""
+    connected: _builtins.bool
+    in_sync: _builtins.bool
+    """The peer has every acknowledged write."""
+    out_of_sync: _builtins.int
+    """In bytes."""
+    rate: _builtins.float
+    """The rate at which `out_of_sync` decreases, in bytes per second."""
+    seconds_left: _builtins.int
+    """DRBD's estimate for the resync. 0 if unknown."""
+    stalled_seconds: _builtins.int
+    """The time for which `out_of_sync` has not decreased during a resync."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        state: _builtins.str = ...,
+        connected: _builtins.bool = ...,
+        in_sync: _builtins.bool = ...,
+        out_of_sync: _builtins.int = ...,
+        rate: _builtins.float = ...,
+        seconds_left: _builtins.int = ...,
+        stalled_seconds: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["connected", b"connected", "in_sync", b"in_sync", "name", b"name", "out_of_sync", b"out_of_sync", "rate", b"rate", "seconds_left", b"seconds_left", "stalled_seconds", b"stalled_seconds", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VolumePeerFigures: _TypeAlias = VolumePeerFigures  # noqa: Y015
 
 @_typing.final
 class OwnProcess(_message.Message):
@@ -1336,6 +1514,7 @@ class HostFacts(_message.Message):
     PROCESSORS_FIELD_NUMBER: _builtins.int
     MEMORY_FIELD_NUMBER: _builtins.int
     UPTIME_FIELD_NUMBER: _builtins.int
+    DISKS_FIELD_NUMBER: _builtins.int
     model: _builtins.str
     os: _builtins.str
     kernel: _builtins.str
@@ -1345,6 +1524,10 @@ class HostFacts(_message.Message):
     """In bytes."""
     @_builtins.property
     def uptime(self) -> _duration_pb2.Duration: ...
+    @_builtins.property
+    def disks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The distinct models of the disks, at most four."""
+
     def __init__(
         self,
         *,
@@ -1355,10 +1538,11 @@ class HostFacts(_message.Message):
         processors: _builtins.int = ...,
         memory: _builtins.int = ...,
         uptime: _duration_pb2.Duration | None = ...,
+        disks: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["uptime", b"uptime"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["kernel", b"kernel", "memory", b"memory", "model", b"model", "os", b"os", "processor", b"processor", "processors", b"processors", "uptime", b"uptime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disks", b"disks", "kernel", b"kernel", "memory", b"memory", "model", b"model", "os", b"os", "processor", b"processor", "processors", b"processors", "uptime", b"uptime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,4 +1,4 @@
-"""Export events as CSV, XLSX or JSON. Text from users and programs is never interpreted as a spreadsheet formula."""
+"""Export events and tables. Text from users and programs is never interpreted as a spreadsheet formula."""
 
 from __future__ import annotations
 
@@ -57,6 +57,29 @@ def export_events(
     time_header = msg("event_export.time", "Time ({zone})", zone=zone)
     headers = [translate_text(header, language) for header in (time_header, *_HEADERS)]
     return (_to_csv if file_format == "csv" else _to_xlsx)(headers, _table_rows(events, cluster_name, zone, language))
+
+
+def export_table(file_format: str, headers: Sequence[str], rows: Sequence[Sequence[str | float]]) -> bytes:
+    """Return a table as a file in ``file_format``, which is csv or xlsx. Each row has one cell for each header."""
+    if file_format == "csv":
+        text = io.StringIO()
+        csv.writer(text).writerows(
+            [_escape_formula(cell) if isinstance(cell, str) else f"{cell:.15g}" for cell in row]
+            for row in (headers, *rows)
+        )
+        return text.getvalue().encode("utf-8-sig")
+    buffer = io.BytesIO()
+    with xlsxwriter.Workbook(buffer, {"in_memory": True, "nan_inf_to_errors": True}) as workbook:
+        worksheet = workbook.add_worksheet("hasys")
+        bold = workbook.add_format({"bold": True})
+        for index, row in enumerate((headers, *rows)):
+            for column, cell in enumerate(row):
+                write = worksheet.write_string if isinstance(cell, str) else worksheet.write_number
+                write(index, column, cell, None if index else bold)
+        worksheet.freeze_panes(1, 0)
+        worksheet.autofilter(0, 0, len(rows), len(headers) - 1)
+        worksheet.autofit()
+    return buffer.getvalue()
 
 
 def _table_rows(

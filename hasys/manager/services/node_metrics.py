@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable
 
+from hasys.api.schema.errors import Invalid
 from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.history import node_metrics
 from hasys.manager.history.availability_calculation import ServingInterval
 from hasys.manager.history.event_store import EventStore, TimeSpan
+from hasys.manager.history.export import MEDIA_TYPES, export_table
 from hasys.manager.history.group_history import GroupHistory, MoveRecord, group_terms
 from hasys.manager.history.protobuf_conversion import (
     duration_from_micros,
@@ -27,6 +30,8 @@ from hasys.model.errors import NotFound
 
 MIN_RANGE_SECONDS = 600
 MAX_MOVES = 100
+TABLE_FORMATS = ("csv", "xlsx")
+MAX_TABLE_COLUMNS, MAX_TABLE_ROWS = 20, 20_000
 _MICROS_PER_SECOND = 10**6
 
 
@@ -47,6 +52,29 @@ class Figures:
         self._clusters = clusters
         self._clock = clock
         self._filter_for = filter_for
+
+    async def export(self, request: pb.TableRequest, requester: Requester) -> pb.File:
+        """Return the table of the request as a file."""
+        if request.format not in TABLE_FORMATS:
+            raise Invalid(
+                (),
+                msg("event_history.format_invalid", "format: must be one of {names}", names=", ".join(TABLE_FORMATS)),
+            )
+        width = len(request.headers)
+        is_rectangular = all(len(row.cells) == width for row in request.rows)
+        if not is_rectangular or not 0 < width <= MAX_TABLE_COLUMNS or len(request.rows) > MAX_TABLE_ROWS:
+            raise Invalid(
+                (),
+                msg(
+                    "manager_api.table_invalid",
+                    "the table must have 1 to {columns} columns and at most {rows} rows; narrow it with the filter",
+                    columns=MAX_TABLE_COLUMNS,
+                    rows=MAX_TABLE_ROWS,
+                ),
+            )
+        rows = [[cell.number if cell.HasField("number") else cell.text for cell in row.cells] for row in request.rows]
+        data = await asyncio.to_thread(export_table, request.format, list(request.headers), rows)
+        return pb.File(name=f"hasys-monitoring.{request.format}", type=MEDIA_TYPES[request.format], data=data)
 
     async def course(self, request: pb.CourseRequest, requester: Requester) -> pb.CourseResponse:
         """Return the recent metrics of one node, or of the nodes of one group."""

@@ -204,7 +204,10 @@ class StatusBuilder:
         networks = {}
         for fault in network_fault_failover.conclusive_node_faults(name, view):
             networks[fault.interface] = fault.text
+            result.network_faults[fault.interface] = fault.fault.name
             message = message or fault.text
+        if info.runs_groups and not condition.is_lost:
+            result.disk_failed, result.agent_down = info.seen.disk_failed, not info.seen.agent_alive
         result.lost.extend(self.get_lost_paths(name))
         unreachable = info.seen.unreachable_addresses or ()
         result.cut.extend(entry for entry in unreachable if PathFault.parse(entry).kind is LostTraffic.ALL)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import io
+import zipfile
 from dataclasses import dataclass, field
 from math import isnan
 from typing import cast
@@ -9,6 +11,7 @@ from typing import cast
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
+from hasys.api.schema.errors import Invalid
 from hasys.api.schema.user_roles import Permissions, Role
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_registry import WatchedCluster
@@ -79,6 +82,13 @@ class MetricsHarness:
         service = Figures(self.store, self.events, clusters, lambda: self.now, lambda _: lambda *_: can_view)
         request = pb.CourseRequest(cluster="a", group=group, node=node, last=Duration(seconds=int(last)))
         return await service.course(request, REQUESTER)
+
+    async def export(self, file_format: str, *cells: pb.TableCell) -> bytes:
+        service = Figures(self.store, self.events, [], lambda: self.now, lambda _: lambda *_: True)
+        request = pb.TableRequest(
+            format=file_format, headers=["그룹", "CPU", "Memory"], rows=[pb.TableRow(cells=cells)]
+        )
+        return (await service.export(request, REQUESTER)).data
 
 
 @pytest.fixture
@@ -154,3 +164,20 @@ async def test_group_history_is_returned_only_to_users_who_can_view_group(harnes
     harness.cluster.role = Role.NOBODY
     with pytest.raises(NotFound):
         await harness.query(node="n1")
+
+
+@proves("F16")
+async def test_exported_table_has_numbers_empty_cells_and_no_formulas(harness: MetricsHarness) -> None:
+    cells = pb.TableCell(text="=1+1"), pb.TableCell(number=12.5), pb.TableCell()
+    assert (await harness.export("csv", *cells)).decode("utf-8-sig") == "그룹,CPU,Memory\r\n'=1+1,12.5,\r\n"
+    sheet = zipfile.ZipFile(io.BytesIO(await harness.export("xlsx", *cells))).read("xl/worksheets/sheet1.xml")
+    assert b'<c r="B2"><v>12.5</v>' in sheet
+    assert b"<f>" not in sheet
+
+
+@pytest.mark.parametrize(("file_format", "cells"), [("pdf", 3), ("csv", 2)])
+async def test_export_rejects_unknown_format_and_ragged_rows(
+    harness: MetricsHarness, file_format: str, cells: int
+) -> None:
+    with pytest.raises(Invalid):
+        await harness.export(file_format, *[pb.TableCell()] * cells)

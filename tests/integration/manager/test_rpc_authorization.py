@@ -28,7 +28,7 @@ PUBLIC_METHODS = {"Door": ("Look", "Login", "Enter", "SignOn", "Signed", "Logout
 USER_METHODS = {
     "Own": ("Confirm", "ChangePassword", "Set", "ListSessions", "EndSession"),
     "Clusters": ("List",),
-    "Figures": ("Course",),
+    "Figures": ("Course", "Export"),
     "Acknowledgements": ("Put", "Delete"),
     "Manifests": ("Write", "Read", "Translate"),
     "Modules": ("List", "Make"),

@@ -99,3 +99,20 @@ def test_address_of_another_site_is_not_listed(active: str, expected: str) -> No
         _add_objects(cluster_state, objects.Object(virtual_ip=virtual_ip))
     cluster_state.apply_status(status)
     assert list(cluster_state.groups()[0].addresses) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("spec", "interfaces"),
+    [
+        (objects.VirtualIPSpec(interface=objects.Interface(name="eth0")), ["eth0"]),
+        (objects.VirtualIPSpec(interface=objects.Interface(name="eth0"), nodes=["n2"]), ["n2/eth0"]),
+        (objects.VirtualIPSpec(interface=objects.Interface(per_node={"n1": "a", "n2": "b"})), ["n1/a", "n2/b"]),
+    ],
+)
+def test_group_lists_the_interfaces_of_its_virtual_ips(spec: objects.VirtualIPSpec, interfaces: list[str]) -> None:
+    address = objects.VirtualIP(metadata=objects.Metadata(name="ip", group="web"), spec=spec)
+    status, cluster_state = with_majority(), ClusterState()
+    status.groups[0].resources.add(kind="VirtualIP", name="ip")
+    _add_objects(cluster_state, objects.Object(virtual_ip=address))
+    cluster_state.apply_status(status)
+    assert cluster_state.groups()[0].interfaces == interfaces

@@ -127,3 +127,16 @@ def test_long_stable_period_resets_hold_down() -> None:
     damper.observe(True, 4.5 + FLAP_RESET_SECONDS)
     assert not damper.observe(True, 4.5 + FLAP_RESET_SECONDS + MIN_HOLD_DOWN_SECONDS - 0.1)
     assert damper.observe(True, 4.5 + FLAP_RESET_SECONDS + MIN_HOLD_DOWN_SECONDS)
+
+
+def test_gateway_counts_as_responding_only_after_a_reply_on_a_working_link() -> None:
+    health = InterfaceHealth("eth0")
+    health.record_probe(GATEWAY)
+    assert health.is_responding(GATEWAY) is None
+    health.record_packet_from(GATEWAY.address)
+    assert health.is_responding(GATEWAY) is True
+    for _ in range(MAX_MISSED_PROBES + 1):
+        health.record_probe(GATEWAY)
+    assert health.is_responding(GATEWAY) is False
+    health.evaluate_fault("no carrier", [GATEWAY], 1.0)
+    assert health.is_responding(GATEWAY) is None
