@@ -15,6 +15,7 @@ from argon2.exceptions import InvalidHashError, VerificationError
 
 from hasys.api.schema.errors import Denied
 from hasys.manager.auth.login_throttle import LoginThrottle
+from hasys.manager.auth.password_policy import MAX_PASSWORD_LENGTH, check_password, normalize_password
 from hasys.manager.auth.sso.identity import ExternalIdentity
 from hasys.manager.database import Database
 from hasys.manager.database.tables import AUDIT_LOG, LOGIN_LINKS, USERS
@@ -22,8 +23,6 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, NotFound, Refused
 
 LINK_VALIDITY_HOURS = 24.0
-MIN_PASSWORD_LENGTH, MAX_PASSWORD_LENGTH = 8, 1024
-"""The limits for the length of a password, in characters."""
 _MAX_NAME_LENGTH = 64
 _BAD_CREDENTIALS = msg("login.bad_credentials", "incorrect user name or password")
 
@@ -224,13 +223,13 @@ class AccountStore:
 
     def _verify_password(self, hashed: str, password: str) -> bool:
         try:
-            return self._hasher.verify(hashed, _normalize_password(password)[:MAX_PASSWORD_LENGTH])
+            return self._hasher.verify(hashed, normalize_password(password)[:MAX_PASSWORD_LENGTH])
         except (VerificationError, InvalidHashError):
             return False
 
     async def _hash_password(self, password: str) -> str:
         async with self._hash_lock:
-            return await asyncio.to_thread(self._hasher.hash, _normalize_password(password))
+            return await asyncio.to_thread(self._hasher.hash, normalize_password(password))
 
     # ------------------------------------------------------------ account administration
     async def list_users(self) -> list[User]:
@@ -317,10 +316,6 @@ def normalize_name(name: str) -> str:
     return unicodedata.normalize("NFC", name.strip())
 
 
-def _normalize_password(password: str) -> str:
-    return unicodedata.normalize("NFKC", password)
-
-
 def check_name(name: str) -> None:
     """Raise ``Refused`` if ``name`` is not a valid user name."""
     if not name or len(name) > _MAX_NAME_LENGTH or not name.isprintable() or normalize_name(name) != name:
@@ -331,21 +326,6 @@ def check_name(name: str) -> None:
                 limit=_MAX_NAME_LENGTH,
             )
         )
-
-
-def check_password(password: str, name: str) -> None:
-    """Raise ``Refused`` if the password has an invalid length or is trivial to guess.
-
-    There are no rules about character classes, because such rules only make users write passwords down.
-    """
-    if not MIN_PASSWORD_LENGTH <= len(_normalize_password(password)) <= MAX_PASSWORD_LENGTH:
-        raise Refused(
-            msg(
-                "account.password_too_short", "password: must be at least {limit} characters", limit=MIN_PASSWORD_LENGTH
-            )
-        )
-    if len(set(password.lower())) < 4 or password.lower() in (name.lower() * 2, f"{name}1234".lower(), "password"):
-        raise Refused(msg("account.password_too_weak", "password: too easy to guess; use several unrelated words"))
 
 
 def _require_local_admin_exists(connection: sa.Connection) -> None:

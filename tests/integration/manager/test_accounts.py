@@ -14,7 +14,7 @@ from hasys.manager.auth.accounts import AccountStore, User
 from hasys.manager.auth.login_throttle import FREE_ATTEMPTS, MAX_DELAY_SECONDS, LoginThrottle
 from hasys.manager.auth.sessions import IDLE_SECONDS, MAX_AGE_SECONDS, NotAuthenticated, SessionStore
 from hasys.manager.database import Database
-from hasys.manager.database.tables import METADATA
+from hasys.manager.database.tables import METADATA, USERS
 from hasys.model.errors import Conflict, Refused, Unavailable
 from tests.proofs import proves
 from tests.support.messages import pattern
@@ -75,6 +75,14 @@ async def test_invitation_link_expires_after_one_day(accounts, clock):
     clock.now += 24 * 3600 + 1
     with pytest.raises(Denied, match=pattern("login.link_invalid")):
         await accounts.redeem_link(link, "", PASSWORD)
+
+
+async def test_password_from_before_the_policy_still_logs_in_but_cannot_be_set_again(accounts, database):
+    hashed = await accounts._hash_password("12345678")
+    await database.transact(lambda connection: connection.execute(USERS.update().values(password=hashed)))
+    assert await accounts.login("kim", "12345678", "here")
+    with pytest.raises(Refused, match=pattern("account.password_digits")):
+        await accounts.change_password("kim", "12345678", "12345678", "here")
 
 
 async def test_unknown_user_gets_same_error_as_wrong_password(accounts):
