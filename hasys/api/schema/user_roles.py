@@ -12,6 +12,7 @@ from enum import IntEnum
 from unicodedata import normalize
 
 from hasys.api.schema.field_rules import Problem
+from hasys.model import business_groups
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
 from hasys.v1 import objects_pb2 as pb
@@ -82,10 +83,19 @@ def compute_permissions(
         spec, role = access.spec, min(Role(access.spec.role), ceiling)
         if not spec.groups and not spec.labels:
             global_role = max(global_role, role)
-        labelled = [meta.name for meta in group_metadata if spec.labels and spec.labels.items() <= meta.labels.items()]
+        labelled = [meta.name for meta in group_metadata if spec.labels and _has_labels(meta.labels, spec.labels)]
         for name in (*spec.groups, *labelled):
             group_roles[name] = max(group_roles.get(name, role), role)
     return Permissions(global_role, group_roles)
+
+
+def _has_labels(labels: Mapping[str, str], required: Mapping[str, str]) -> bool:
+    return all(
+        business_groups.is_selected(labels.get(business_groups.LABEL, ""), value)
+        if key == business_groups.SELECTOR
+        else labels.get(key) == value
+        for key, value in required.items()
+    )
 
 
 def check(message: pb.Access) -> Iterator[Problem]:

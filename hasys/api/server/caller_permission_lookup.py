@@ -10,6 +10,7 @@ from hasys.api.client.caller_certificate_identity import MANAGER, Caller
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
+from hasys.model import business_groups
 from hasys.model.coded_messages import msg
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
@@ -95,7 +96,8 @@ class AccessIndex:
 
     def role_granting_label_keys(self) -> frozenset[str]:
         """Return the label keys through which any Access grants a role."""
-        return frozenset(key for obj in self._machine.list("Access") for key in obj.access.spec.labels)
+        keys = (key for obj in self._machine.list("Access") for key in obj.access.spec.labels)
+        return frozenset(business_groups.LABEL if key == business_groups.SELECTOR else key for key in keys)
 
     # ------------------------------------------------------------ change tracking
     def _on_applied(self, index: int, changes: Sequence[ObjectChange]) -> None:
