@@ -64,6 +64,7 @@ EXAMPLES: dict[str, list[str]] = {
     "check": ["hasys check --context /etc/nagios/hasys/client.yaml"],
     "manager install": [
         "hasys manager install --start",
+        "hasys manager install --start --ceiling admin --yes",
         "hasys manager install --start --certificate /etc/ssl/manager.crt --key /etc/ssl/manager.key",
     ],
     "manager run": ["hasys manager run --data /srv/hasys-manager"],

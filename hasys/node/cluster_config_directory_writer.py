@@ -95,7 +95,7 @@ def write_client_dir(
     directory: Path, authority: CertificateAuthority, issued: IssuedCertificate, cluster: str, endpoints: Sequence[str]
 ) -> None:
     """Create a directory with client.yaml and the certificates and key that the file refers to."""
-    directory.mkdir(mode=0o755)
+    directory.mkdir(mode=0o755, exist_ok=True)
     create_and_sync_file(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
     create_and_sync_file(directory / "client.crt", issued.certificate_pem, PUBLIC_MODE)
     create_and_sync_file(directory / "client.key", issued.key_pem)

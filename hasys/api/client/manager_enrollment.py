@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import secrets
 import shutil
-import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -20,7 +18,8 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, TimedOut, Unreached
-from hasys.util.files import PUBLIC_MODE, create_and_sync_file, read_text, replace_file, sync_directory
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file, read_text, replace_file
+from hasys.util.staged_directory import staged_settings_directory
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -117,18 +116,11 @@ class _Enrollment:
                     directory=directory,
                 )
             )
-        directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        staging = Path(tempfile.mkdtemp(prefix=".join-", dir=directory.parent))
         try:
-            for name, text in files.items():
-                file = staging / name.removeprefix("client/")
-                create_and_sync_file(file, text, 0o600 if file.suffix == ".key" else PUBLIC_MODE)
-            owner = directory.parent.stat()  # root may enroll a manager that runs as another user
-            for path in (staging, *staging.iterdir()):
-                os.chown(path, owner.st_uid, owner.st_gid)
-            sync_directory(staging)
-            staging.rename(directory)
-            sync_directory(directory.parent)
+            with staged_settings_directory(directory) as staging:
+                for name, text in files.items():
+                    file = staging / name.removeprefix("client/")
+                    create_and_sync_file(file, text, 0o600 if file.suffix == ".key" else PUBLIC_MODE)
         except OSError as e:
             raise Refused(
                 msg(
@@ -138,8 +130,6 @@ class _Enrollment:
                     cause=e.strerror,
                 )
             ) from None
-        finally:
-            shutil.rmtree(staging, ignore_errors=True)
         self.directory = directory
 
     def discard(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -38,6 +38,7 @@ from hasys.node.init_validation import api_endpoints
 from hasys.node.invitations import MANAGER_SUFFIX
 from hasys.node.join_server_launcher import invite_members
 from hasys.node.pki import CertificateAuthority, fingerprint
+from hasys.util.staged_directory import staged_settings_directory
 from hasys.workflows.manager_enrollment import administrators_access, manager_object
 
 _DEFAULT_NAMES = ("manager", *(f"manager-{number}" for number in range(2, 1000)))
@@ -57,10 +58,22 @@ MANAGER_NAME = ObjectNameParam("Manager")
     metavar="DIR",
     help="The CA directory that 'hasys init' created. Default: 'ca' next to the client settings.",
 )
+@click.option(
+    "--out",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Write the manager's settings and key into this new directory, and print no token.",
+)
 @JOIN_PORT_OPTION
 @context_option
 def invite(
-    name: str | None, ceiling: str, grant: bool | None, yes: bool, ca: Path | None, door_port: int | None
+    name: str | None,
+    ceiling: str,
+    grant: bool | None,
+    yes: bool,
+    ca: Path | None,
+    out: Path | None,
+    door_port: int | None,
 ) -> None:
     """Invite a web manager to this cluster.
 
@@ -89,8 +102,11 @@ def invite(
                 name=name,
             )
         )
-    cluster = run_with_client(_fetch_cluster_info)
     rights = confirm_rights(ceiling, grant, yes)
+    if out is not None:
+        enroll_in_directory(authority, name, rights, lambda cluster: out)
+        return
+    cluster = run_with_client(_fetch_cluster_info)
     cluster.check_supports(rights)
     manager_name = name or cluster.unused_manager_name()
     issued = authority.issue_manager_certificate(manager_name)
@@ -119,6 +135,38 @@ def invite(
         )
     )
     click.echo(str(token))
+
+
+def enroll_in_directory(
+    authority: CertificateAuthority, name: str | None, rights: ManagerRights, choose_directory: Callable[[str], Path]
+) -> None:
+    """Enroll a manager, and write its settings into the new directory that is chosen for the cluster's name."""
+    cluster = run_with_client(_fetch_cluster_info)
+    cluster.check_supports(rights)
+    name, directory = name or cluster.unused_manager_name(), choose_directory(cluster.name)
+    if directory.exists():
+        raise ConfigRefused(
+            msg(
+                "enrollment.directory_exists",
+                "{directory} already exists and will not be overwritten: choose another directory",
+                directory=directory,
+            )
+        )
+    issued = authority.issue_manager_certificate(name)
+    try:
+        with staged_settings_directory(directory) as staging:
+            write_client_dir(staging, authority, issued, cluster.name, cluster.servers)
+            _register(name, rights, fingerprint(issued.certificate))
+    except OSError as error:
+        raise ConfigRefused(f"{directory}: {error.strerror}") from None
+    echo(
+        msg(
+            "cli_manager.enrolled",
+            "enrolled web manager {name} in cluster {cluster}",
+            name=name,
+            cluster=cluster.name,
+        )
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +223,7 @@ def change_ceiling(name: str, ceiling: str, grant: bool, yes: bool) -> None:
         stored = run_with_client(lambda cluster: cluster.get("Manager", name))
     except NotFound:
         raise _not_enrolled(name) from None
-    if stored.manager.spec.ceiling != CEILINGS[ceiling] or grant:
+    if Role(stored.manager.spec.ceiling) is not CEILINGS[ceiling] or grant:
         confirm_ceiling(CEILINGS[ceiling], yes)
     changed = manager_object(name, CEILINGS[ceiling], stored.manager.spec.certificate)
     # The version keeps a concurrent revocation or invitation from being undone.
@@ -274,6 +322,10 @@ def _default_settings_dir(cluster: str) -> Path:
     """Return an unused directory for a cluster's settings, in the place that ``hasys manager run`` reads at startup."""
     from hasys.manager.data_directory import DataDirectory, default_data_directory
 
-    clusters = DataDirectory(default_data_directory()).clusters_dir
+    return unused_settings_directory(DataDirectory(default_data_directory()).clusters_dir, cluster)
+
+
+def unused_settings_directory(clusters: Path, cluster: str) -> Path:
+    """Return an unused directory for a cluster's settings in a manager's directory of clusters."""
     names = (cluster, *(f"{cluster}-{number}" for number in range(2, 1000)))
     return next(clusters / name for name in names if not (clusters / name).exists())

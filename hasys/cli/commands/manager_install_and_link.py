@@ -7,6 +7,9 @@ from pathlib import Path
 
 import click
 
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.manager_local_enrollment import plan_local_enrollment
+from hasys.cli.manager_rights import CEILING_CHOICE, YES_OPTION
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import msg
@@ -34,16 +37,35 @@ MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: web interface")
     help="Write the unit, start the service now and at each boot, and print its URL (needs root).",
 )
 @click.option("--remove", is_flag=True, help="Stop the service and remove the unit, but keep its data (needs root).")
-def install(listen: str, certificate: Path | None, key: Path | None, proxy: str, start: bool, remove: bool) -> None:
+@click.option(
+    "--ceiling",
+    type=CEILING_CHOICE,
+    help="On a node, add its cluster to the manager. No user has a higher role through the manager, and the manager's "
+    "administrators get this role.  [default: ask on a terminal]",
+)
+@YES_OPTION
+@context_option
+def install(
+    listen: str,
+    certificate: Path | None,
+    key: Path | None,
+    proxy: str,
+    start: bool,
+    remove: bool,
+    ceiling: str | None,
+    yes: bool,
+) -> None:
     """Install the web manager as a systemd service.
 
     Without --start or --remove, the unit is only printed. The service runs as its own user, which can write only to
-    /var/lib/hasys-manager.
+    /var/lib/hasys-manager. On a node, --start also offers to add that node's cluster to the manager.
     """
     if (certificate is None) != (key is None):
         raise click.UsageError(
             msg("cli_manager.certificate_needs_key", "--certificate and --key must be used together")
         )
+    if ceiling and (remove or not start):
+        raise click.UsageError(msg("cli_manager.ceiling_needs_start", "--ceiling can only be used with --start"))
     if remove:
         MANAGER_SERVICE.remove(echo)
         return
@@ -60,8 +82,12 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
         from hasys.manager.data_directory import DataDirectory, default_data_directory
     if tls_files:
         check_certificate(*tls_files)
+    data_dir = DataDirectory(default_data_directory())
+    enrollment = plan_local_enrollment(data_dir.clusters_dir, ceiling, yes)
     MANAGER_SERVICE.start(text, echo, warn)
-    _print_login_link(DataDirectory(default_data_directory()), "", "")
+    if enrollment is not None:
+        enrollment.apply(data_dir.clusters_dir)
+    _print_login_link(data_dir, "", "")
 
 
 @click.command()
