@@ -191,6 +191,13 @@ class Cluster:
         """Apply manifests and return the command's output."""
         return self.hasys("apply", "-f", "-", feed=manifest)
 
+    def enroll_manager(self, directory: Path, ceiling: str, name: str = "manager") -> None:
+        """Enroll a web manager whose administrators have every role up to ``ceiling``.
+
+        Its settings are written into ``directory``.
+        """
+        self.hasys("manager", "invite", name, "--ceiling", ceiling, "--grant", "--yes", "--out", str(directory))
+
     def retime(self, figures: Mapping[str, str]) -> None:
         """Override timings of the cluster's profile, as in ``{"ttl": "400ms"}``.
 

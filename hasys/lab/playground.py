@@ -11,7 +11,6 @@ import json
 import os
 import secrets
 import select
-import shutil
 import socket
 import subprocess
 import time
@@ -30,13 +29,6 @@ _UPDATE_SECONDS = 0.1
 _OUTAGE_THRESHOLD_SECONDS = 0.25
 """The time without a response after which the page shows an outage."""
 
-_DEMO_ACCESS_MANIFEST = """
-apiVersion: hasys/v1
-kind: Access
-metadata: {name: demo}
-spec: {person: demo, role: Administrator}
-"""
-
 
 class Playground:
     """A web manager for a running lab cluster."""
@@ -54,9 +46,8 @@ class Playground:
         listener = _listen()
         token = secrets.token_urlsafe(12)
         self.url = f"https://{socket.gethostname()}:{listener.getsockname()[1]}/enter#{token}"
-        cluster.apply(_DEMO_ACCESS_MANIFEST)
         data_dir = lab.record.data / "manager"
-        shutil.copytree(cluster.client_settings.parent, data_dir / "clusters" / "demo")
+        cluster.enroll_manager(data_dir / "clusters" / "demo", "admin")
         page_fd, control_fd = (fcntl.fcntl(sock.fileno(), fcntl.F_DUPFD, 20) for sock in (listener, manager_control))
         # Inherited descriptors start at number 3; see sd_listen_fds(3).
         renumber_fds = f'exec "$@" 3<&{page_fd} 4<&{control_fd} {page_fd}<&- {control_fd}<&-'

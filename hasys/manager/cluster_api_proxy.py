@@ -6,8 +6,9 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from hasys.api.client import INVENTORY_TIMEOUT, TIMEOUT
+from hasys.api.schema.errors import ElevationRequired
 from hasys.manager.cluster_registry import ClusterRegistry
-from hasys.manager.rpc_dispatch import Requester
+from hasys.manager.rpc_dispatch import ReauthenticationRequired, Requester
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2
@@ -35,7 +36,12 @@ class Gateway:
         return self._message_types[path][0]
 
     async def forward(self, cluster: str, path: str, request: Message, requester: Requester) -> Message:
-        client = self._clusters.find(cluster).client_for_user(requester.current_user)
+        client = self._clusters.find(cluster).client_for_user(
+            requester.current_user, elevated=requester.recently_authenticated
+        )
         is_mutation = path.rpartition("/")[2] not in READ_ONLY_METHODS
         timeout = INVENTORY_TIMEOUT if ".Nodes/" in path else TIMEOUT  # these RPCs inspect machines
-        return await client.call(f"/{path}", request, self._message_types[path][1], timeout, changes=is_mutation)
+        try:
+            return await client.call(f"/{path}", request, self._message_types[path][1], timeout, changes=is_mutation)
+        except ElevationRequired:
+            raise ReauthenticationRequired from None

@@ -12,15 +12,17 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.api.client import Client, join_manager, keep_servers, load_context
+from hasys.api.client.caller_certificate_identity import MANAGER
 from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import RESOURCE_KINDS
-from hasys.api.schema.user_roles import Permissions
+from hasys.api.schema.user_roles import MANAGER_GROUP_PREFIX, Permissions, manager_administrators_group
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_state import ClusterState
 from hasys.manager.outages.no_quorum_polling import merge_responses, probe_servers
 from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
+from hasys.node.pki import common_name, organizational_unit, read_certificate
 from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
@@ -55,6 +57,8 @@ class WatchedCluster:
         self.id = directory.name
         self._directory = directory
         self.client = Client(load_context(directory))
+        self.manager_name = _read_manager_name(self.client.context.certificate)
+        """The name under which this manager is enrolled. Empty if it has another kind of certificate."""
         self.state = ClusterState()
         self.last_contact: float | None = None
         """When a server last responded, on the monotonic clock."""
@@ -90,11 +94,21 @@ class WatchedCluster:
 
     def rights(self, user: User) -> Permissions:
         """Return the permissions of a user in this cluster."""
-        return self.state.rights(user.name, user.groups)
+        return self.state.rights(user.name, self._directory_groups(user))
 
-    def client_for_user(self, user: User) -> Client:
-        """Return a client whose requests run with the permissions of ``user``."""
-        return self.client.on_behalf(user.name, self.state.user_groups_with_permissions(user.groups))
+    def client_for_user(self, user: User, *, elevated: bool = False) -> Client:
+        """Return a client whose requests run with the permissions of ``user``.
+
+        Only a client that is ``elevated``, because the user has just authenticated, can act as an administrator.
+        """
+        groups = self.state.user_groups_with_permissions(self._directory_groups(user))
+        return self.client.on_behalf(user.name, groups, elevated=elevated)
+
+    def _directory_groups(self, user: User) -> tuple[str, ...]:
+        """Return the user's directory groups, including the group of this manager's administrators."""
+        groups = tuple(group for group in user.groups if not group.startswith(MANAGER_GROUP_PREFIX))
+        is_in_own_group = user.administrator and self.manager_name
+        return (*groups, manager_administrators_group(self.manager_name)) if is_in_own_group else groups
 
     async def follow(self) -> None:
         """Follow the cluster until cancelled. The task keeps reconnecting even if the cluster is down for days."""
@@ -147,7 +161,7 @@ class WatchedCluster:
 
     async def _follow_objects(self) -> None:
         """Watch the cluster's objects. If an older cluster rejects a kind as unknown, retry without that kind."""
-        kinds = [*WATCHED_KINDS, ACCESS_KIND]
+        kinds = [*WATCHED_KINDS, "Manager", ACCESS_KIND]
         while True:
             try:
                 return await self._watch_objects(kinds)
@@ -339,6 +353,14 @@ class ClusterRegistry:
         )
         assert _CLUSTER_ID.fullmatch(directory.name)
         return directory
+
+
+def _read_manager_name(certificate_file: Path) -> str:
+    with suppress(HasysError):  # The task that follows the cluster reports an unreadable certificate.
+        certificate = read_certificate(certificate_file)
+        if organizational_unit(certificate) == MANAGER:
+            return common_name(certificate)
+    return ""
 
 
 def _replace_directory(old: Path, new: Path) -> None:

@@ -293,6 +293,11 @@ class ClusterState:
             )
         return self._rights_cache[key]
 
+    def ceiling_of(self, manager: str) -> str:
+        """Return the highest role that a user has through the named manager, or "" if that is not known."""
+        obj = self._objects.get(Ref("Manager", "", manager))
+        return "" if obj is None else str(Role(obj.manager.spec.ceiling))
+
     def user_groups_with_permissions(self, directory_groups: Iterable[str]) -> list[str]:
         """Return the directory groups that have permissions in this cluster. A user may be in hundreds of others."""
         accesses = [item.access for ref, item in self._objects.items() if ref.kind == "Access"]

@@ -1663,6 +1663,8 @@ class ClusterNews(_message.Message):
     HEARD_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
     OLDER_FIELD_NUMBER: _builtins.int
+    MANAGER_FIELD_NUMBER: _builtins.int
+    CEILING_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     name: _builtins.str
@@ -1672,6 +1674,10 @@ class ClusterNews(_message.Message):
     """The user's highest role in any group of the cluster. If empty, the user has none and sees nothing."""
     older: _builtins.bool
     """Some member does not support user rights yet, so all users can view and none can act."""
+    manager: _builtins.str
+    """The name under which this manager is enrolled in the cluster."""
+    ceiling: _builtins.str
+    """The highest role that any user has through this manager. Empty if unknown."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -1709,11 +1715,13 @@ class ClusterNews(_message.Message):
         heard: _timestamp_pb2.Timestamp | None = ...,
         role: _builtins.str = ...,
         older: _builtins.bool = ...,
+        manager: _builtins.str = ...,
+        ceiling: _builtins.str = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["heard", b"heard", "view", b"view"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "events", b"events", "gone_groups", b"gone_groups", "gone_nodes", b"gone_nodes", "groups", b"groups", "heard", b"heard", "id", b"id", "name", b"name", "nodes", b"nodes", "older", b"older", "role", b"role", "trouble", b"trouble", "view", b"view"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ceiling", b"ceiling", "codes", b"codes", "events", b"events", "gone_groups", b"gone_groups", "gone_nodes", b"gone_nodes", "groups", b"groups", "heard", b"heard", "id", b"id", "manager", b"manager", "name", b"name", "nodes", b"nodes", "older", b"older", "role", b"role", "trouble", b"trouble", "view", b"view"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

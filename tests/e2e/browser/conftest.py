@@ -15,8 +15,11 @@ from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_play
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.playground import Playground
 from tests import ROOT
+from tests.e2e.browser.rights import log_in_as, set_ceiling
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
+
+__all__ = ["log_in_as", "set_ceiling"]
 
 INDEX_HTML = ROOT / "hasys/manager/page/index.html"
 VIP, PORT = "10.77.0.100", 8080

@@ -5,7 +5,6 @@ from __future__ import annotations
 import http.client
 import json
 import re
-import shutil
 import ssl
 import threading
 import time
@@ -24,7 +23,6 @@ from tests.support.lab.instrumented import Cluster, Lab
 PORT = 7443
 START_TIMEOUT_SECONDS = 90.0
 """The time within which a manager must start, even on a busy machine."""
-_ACCESS = "apiVersion: hasys/v1\nkind: Access\nmetadata: {name: kim}\nspec: {person: kim, role: Viewer}\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +100,7 @@ class Report:
 class Manager:
     """``hasys manager run`` on a lab machine, with one webhook contact that has the default rules."""
 
-    def __init__(self, cluster: Cluster, machine: Machine | None = None) -> None:
+    def __init__(self, cluster: Cluster, machine: Machine | None = None, ceiling: str = "operator") -> None:
         """Start the manager on ``machine``, by default the client's. The cluster must have a majority."""
         self._lab = cluster.lab
         self._context = cluster.client_settings
@@ -111,9 +109,8 @@ class Manager:
         self.log = cluster.lab.record.data / "manager.log"
         self.receiver = Receiver(cluster.lab)
         self._headers = {"Content-Type": "application/json"}
-        shutil.copytree(cluster.client_settings.parent, self.home / "clusters" / "demo")
+        cluster.enroll_manager(self.home / "clusters" / "demo", ceiling)
         self._spawn()
-        cluster.apply(_ACCESS)
         until(lambda: "/enter#" in self.log.read_text(), START_TIMEOUT_SECONDS, "the manager to start")
         (link,) = re.findall(r"/enter#(\S+)", self.log.read_text())
         visitor = self.call("Door/Enter", token=link, name="kim", password="correct horse battery staple")

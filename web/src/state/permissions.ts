@@ -19,15 +19,16 @@ const NO_PERMISSIONS: UserPermissions = { operate: false, edit: false, administe
 
 /** Return the user's permissions for a group, or for the whole cluster if `group` is empty. */
 export function usePermissions(cluster: string, group = ''): UserPermissions {
+  const live = useCluster(cluster)
   const response = useQuery({
-    queryKey: ['rights', cluster, group],
+    // The live role and ceiling are in the key, so that a change of either takes effect at once.
+    queryKey: ['rights', cluster, group, live?.role, live?.ceiling],
     queryFn: () => rpc(Status.method.get, { group }, cluster),
     staleTime: REFETCH_INTERVAL_MS,
     refetchInterval: REFETCH_INTERVAL_MS,
     retry: false,
   }).data
-  const outdated = useCluster(cluster)?.outdated // An outdated cluster reports no role and allows no actions.
-  if (!response || outdated) return NO_PERMISSIONS
+  if (!response || live?.outdated) return NO_PERMISSIONS // An outdated cluster allows no actions.
   const role = group ? response.groups.find((view) => view.name === group)?.role : response.cluster?.role
   return getPermissions(role)
 }

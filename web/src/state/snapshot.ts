@@ -23,6 +23,10 @@ export interface Cluster {
   readonly role: string
   /** True if a member is too old to support user identities. All users then have read-only access. */
   readonly outdated?: boolean
+  /** The name under which this manager is enrolled in the cluster. */
+  readonly manager?: string
+  /** The highest role that any user has through this manager, or empty if it is unknown. */
+  readonly ceiling?: string
   /**
    * Set while the cluster is unreachable: the time of its last response in milliseconds by the manager's
    * clock, or 0 if it has never responded.
@@ -77,6 +81,8 @@ function applyClusterUpdate(existing: Cluster | undefined, update: ClusterNews):
     error: update.trouble,
     role: update.role,
     outdated: update.older,
+    manager: update.manager,
+    ceiling: update.ceiling,
     lastSeen: update.heard && timestampMs(update.heard),
   }
 }
