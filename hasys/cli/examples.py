@@ -163,6 +163,7 @@ EXAMPLES: dict[str, list[str]] = {
     "site recover": ["hasys site recover"],
     "site confirm": ["hasys site confirm"],
     "site yield": ["hasys site yield busan"],
+    "approve": ["hasys approve k7m2xq", "hasys approve"],
     "support": ["hasys support"],
     "member list": ["hasys member list"],
     "member here": ["hasys member here"],

@@ -317,6 +317,12 @@ COMMANDS = {
         msg("help_summary.site", "Move the cluster between sites, or recover from a site loss."),
         _RECOVER,
     ),
+    "approve": LazyCommand(
+        "hasys.cli.commands.approve",
+        "approve",
+        msg("help_summary.approve", "Review and run a task requested in the web manager."),
+        _OPERATE,
+    ),
     "support": LazyCommand(
         "hasys.cli.commands.support",
         "support",

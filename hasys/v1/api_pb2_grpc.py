@@ -1234,6 +1234,305 @@ class Nodes:
             _registered_method=True)
 
 
+class TasksStub:
+    """Runs `hasys` commands as root on one node, with or without a leader. A task and its output are kept on that node. The
+    store on that node responds; other stores forward the call to it.
+    """
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.Submit = channel.unary_unary(
+                '/hasys.v1.Tasks/Submit',
+                request_serializer=hasys_dot_v1_dot_api__pb2.SubmitTaskRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.Task.FromString,
+                _registered_method=True)
+        self.Get = channel.unary_unary(
+                '/hasys.v1.Tasks/Get',
+                request_serializer=hasys_dot_v1_dot_api__pb2.TaskRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.Task.FromString,
+                _registered_method=True)
+        self.List = channel.unary_unary(
+                '/hasys.v1.Tasks/List',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ListTasksRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ListTasksResponse.FromString,
+                _registered_method=True)
+        self.Approve = channel.unary_unary(
+                '/hasys.v1.Tasks/Approve',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ApproveTaskRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.Task.FromString,
+                _registered_method=True)
+        self.Cancel = channel.unary_unary(
+                '/hasys.v1.Tasks/Cancel',
+                request_serializer=hasys_dot_v1_dot_api__pb2.TaskRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.Task.FromString,
+                _registered_method=True)
+        self.ReadFile = channel.unary_unary(
+                '/hasys.v1.Tasks/ReadFile',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ReadTaskFileRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ReadTaskFileResponse.FromString,
+                _registered_method=True)
+
+
+class TasksServicer:
+    """Runs `hasys` commands as root on one node, with or without a leader. A task and its output are kept on that node. The
+    store on that node responds; other stores forward the call to it.
+    """
+
+    def Submit(self, request, context):
+        """Starts a task or, with `await_approval`, stores it until an administrator approves it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Get(self, request, context):
+        """Returns a task with its input and output. Only administrators see the tasks of other users.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def List(self, request, context):
+        """Returns the node's tasks without their input and output, newest first.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Approve(self, request, context):
+        """Starts a task that waits for approval.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Cancel(self, request, context):
+        """Withdraws a task that waits for approval, or interrupts a running one as Ctrl-C would.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReadFile(self, request, context):
+        """Returns part of a file that the command wrote into its working directory.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_TasksServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'Submit': grpc.unary_unary_rpc_method_handler(
+                    servicer.Submit,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.SubmitTaskRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.Task.SerializeToString,
+            ),
+            'Get': grpc.unary_unary_rpc_method_handler(
+                    servicer.Get,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.TaskRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.Task.SerializeToString,
+            ),
+            'List': grpc.unary_unary_rpc_method_handler(
+                    servicer.List,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ListTasksRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ListTasksResponse.SerializeToString,
+            ),
+            'Approve': grpc.unary_unary_rpc_method_handler(
+                    servicer.Approve,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ApproveTaskRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.Task.SerializeToString,
+            ),
+            'Cancel': grpc.unary_unary_rpc_method_handler(
+                    servicer.Cancel,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.TaskRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.Task.SerializeToString,
+            ),
+            'ReadFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadFile,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ReadTaskFileRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ReadTaskFileResponse.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'hasys.v1.Tasks', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+    server.add_registered_method_handlers('hasys.v1.Tasks', rpc_method_handlers)
+
+
+ # This class is part of an EXPERIMENTAL API.
+class Tasks:
+    """Runs `hasys` commands as root on one node, with or without a leader. A task and its output are kept on that node. The
+    store on that node responds; other stores forward the call to it.
+    """
+
+    @staticmethod
+    def Submit(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Tasks/Submit',
+            hasys_dot_v1_dot_api__pb2.SubmitTaskRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.Task.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Get(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Tasks/Get',
+            hasys_dot_v1_dot_api__pb2.TaskRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.Task.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def List(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Tasks/List',
+            hasys_dot_v1_dot_api__pb2.ListTasksRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ListTasksResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Approve(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Tasks/Approve',
+            hasys_dot_v1_dot_api__pb2.ApproveTaskRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.Task.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Cancel(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Tasks/Cancel',
+            hasys_dot_v1_dot_api__pb2.TaskRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.Task.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReadFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Tasks/ReadFile',
+            hasys_dot_v1_dot_api__pb2.ReadTaskFileRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ReadTaskFileResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+
 class MaintenanceStub:
     """Manages cluster membership, backups and sites. Every call except ListMembers requires an administrator.
     """

@@ -429,6 +429,103 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
 
 def add_NodesServicer_to_server(servicer: NodesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
+class TasksStub:
+    """Runs `hasys` commands as root on one node, with or without a leader. A task and its output are kept on that node. The
+    store on that node responds; other stores forward the call to it.
+    """
+
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> TasksAsyncStub: ...
+    Submit: _grpc.UnaryUnaryMultiCallable[_api_pb2.SubmitTaskRequest, _api_pb2.Task]
+    """Starts a task or, with `await_approval`, stores it until an administrator approves it."""
+    Get: _grpc.UnaryUnaryMultiCallable[_api_pb2.TaskRequest, _api_pb2.Task]
+    """Returns a task with its input and output. Only administrators see the tasks of other users."""
+    List: _grpc.UnaryUnaryMultiCallable[_api_pb2.ListTasksRequest, _api_pb2.ListTasksResponse]
+    """Returns the node's tasks without their input and output, newest first."""
+    Approve: _grpc.UnaryUnaryMultiCallable[_api_pb2.ApproveTaskRequest, _api_pb2.Task]
+    """Starts a task that waits for approval."""
+    Cancel: _grpc.UnaryUnaryMultiCallable[_api_pb2.TaskRequest, _api_pb2.Task]
+    """Withdraws a task that waits for approval, or interrupts a running one as Ctrl-C would."""
+    ReadFile: _grpc.UnaryUnaryMultiCallable[_api_pb2.ReadTaskFileRequest, _api_pb2.ReadTaskFileResponse]
+    """Returns part of a file that the command wrote into its working directory."""
+
+@_typing.type_check_only
+class TasksAsyncStub(TasksStub):
+    """Runs `hasys` commands as root on one node, with or without a leader. A task and its output are kept on that node. The
+    store on that node responds; other stores forward the call to it.
+    """
+
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    Submit: _aio.UnaryUnaryMultiCallable[_api_pb2.SubmitTaskRequest, _api_pb2.Task]  # type: ignore[assignment]
+    """Starts a task or, with `await_approval`, stores it until an administrator approves it."""
+    Get: _aio.UnaryUnaryMultiCallable[_api_pb2.TaskRequest, _api_pb2.Task]  # type: ignore[assignment]
+    """Returns a task with its input and output. Only administrators see the tasks of other users."""
+    List: _aio.UnaryUnaryMultiCallable[_api_pb2.ListTasksRequest, _api_pb2.ListTasksResponse]  # type: ignore[assignment]
+    """Returns the node's tasks without their input and output, newest first."""
+    Approve: _aio.UnaryUnaryMultiCallable[_api_pb2.ApproveTaskRequest, _api_pb2.Task]  # type: ignore[assignment]
+    """Starts a task that waits for approval."""
+    Cancel: _aio.UnaryUnaryMultiCallable[_api_pb2.TaskRequest, _api_pb2.Task]  # type: ignore[assignment]
+    """Withdraws a task that waits for approval, or interrupts a running one as Ctrl-C would."""
+    ReadFile: _aio.UnaryUnaryMultiCallable[_api_pb2.ReadTaskFileRequest, _api_pb2.ReadTaskFileResponse]  # type: ignore[assignment]
+    """Returns part of a file that the command wrote into its working directory."""
+
+class TasksServicer(metaclass=_abc_1.ABCMeta):
+    """Runs `hasys` commands as root on one node, with or without a leader. A task and its output are kept on that node. The
+    store on that node responds; other stores forward the call to it.
+    """
+
+    @_abc_1.abstractmethod
+    def Submit(
+        self,
+        request: _api_pb2.SubmitTaskRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.Task, _abc.Awaitable[_api_pb2.Task]]:
+        """Starts a task or, with `await_approval`, stores it until an administrator approves it."""
+
+    @_abc_1.abstractmethod
+    def Get(
+        self,
+        request: _api_pb2.TaskRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.Task, _abc.Awaitable[_api_pb2.Task]]:
+        """Returns a task with its input and output. Only administrators see the tasks of other users."""
+
+    @_abc_1.abstractmethod
+    def List(
+        self,
+        request: _api_pb2.ListTasksRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ListTasksResponse, _abc.Awaitable[_api_pb2.ListTasksResponse]]:
+        """Returns the node's tasks without their input and output, newest first."""
+
+    @_abc_1.abstractmethod
+    def Approve(
+        self,
+        request: _api_pb2.ApproveTaskRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.Task, _abc.Awaitable[_api_pb2.Task]]:
+        """Starts a task that waits for approval."""
+
+    @_abc_1.abstractmethod
+    def Cancel(
+        self,
+        request: _api_pb2.TaskRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.Task, _abc.Awaitable[_api_pb2.Task]]:
+        """Withdraws a task that waits for approval, or interrupts a running one as Ctrl-C would."""
+
+    @_abc_1.abstractmethod
+    def ReadFile(
+        self,
+        request: _api_pb2.ReadTaskFileRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ReadTaskFileResponse, _abc.Awaitable[_api_pb2.ReadTaskFileResponse]]:
+        """Returns part of a file that the command wrote into its working directory."""
+
+def add_TasksServicer_to_server(servicer: TasksServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
+
 class MaintenanceStub:
     """Manages cluster membership, backups and sites. Every call except ListMembers requires an administrator."""
 

@@ -283,6 +283,25 @@ class Client(ServerPool):
         request = api_pb2.InventoryRequest(node=node, paths=paths)
         return await self.call("/hasys.v1.Nodes/Inventory", request, api_pb2.InventoryResponse, timeout)
 
+    async def task(self, node: str, task_id: str, *, timeout: float = TIMEOUT) -> api_pb2.Task:
+        """Return a task of a node with its output. Raise ``NotFound``, or ``Refused`` if the node does not respond."""
+        return await self.call("/hasys.v1.Tasks/Get", api_pb2.TaskRequest(node=node, id=task_id), api_pb2.Task, timeout)
+
+    async def tasks(self, node: str, *, timeout: float = TIMEOUT) -> list[api_pb2.Task]:
+        """Return the tasks of a node without their input and output, newest first."""
+        request = api_pb2.ListTasksRequest(node=node)
+        return list((await self.call("/hasys.v1.Tasks/List", request, api_pb2.ListTasksResponse, timeout)).tasks)
+
+    async def approve_task(self, task: api_pb2.Task, *, timeout: float = TIMEOUT) -> api_pb2.Task:
+        """Start a task that waits for approval. Raise ``Refused`` if it was withdrawn or has expired."""
+        request = api_pb2.ApproveTaskRequest(node=task.node, id=task.id, created=task.created)
+        return await self.call("/hasys.v1.Tasks/Approve", request, api_pb2.Task, timeout)
+
+    async def cancel_task(self, task: api_pb2.Task, *, timeout: float = TIMEOUT) -> api_pb2.Task:
+        """Withdraw a task that waits for approval, or interrupt a running one."""
+        request = api_pb2.TaskRequest(node=task.node, id=task.id)
+        return await self.call("/hasys.v1.Tasks/Cancel", request, api_pb2.Task, timeout)
+
     def logs(self, node: str, *, lines: int = 0, follow: bool = False) -> AsyncIterator[api_pb2.LogsResponse]:
         """Stream the latest log lines of the hasys processes on a node and, with ``follow``, every new line.
 

@@ -13,7 +13,7 @@ from functools import lru_cache
 from hashlib import sha256
 from urllib.parse import quote, unquote
 
-from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_user
+from hasys.api.client.impersonation import ON_BEHALF_KEY, REQUESTER_KEY, UserIdentity, decode_user
 from hasys.api.schema import string_formats
 from hasys.api.schema.errors import NO_ROLE, Denied, Invalid, NotAMember
 from hasys.model import compat, key_generation
@@ -40,6 +40,7 @@ REQUEST_ID_KEY = "hasys-request"
 
 The client sends the same ID with every attempt, so that the request is applied at most once. Older servers ignore it.
 """
+_MAX_REQUESTER_CHARACTERS = 200
 _REQUEST_ID = re.compile(r"[0-9a-f]{1,40}")
 
 LEADER_HEALTH_SERVICE = "hasys.leader"
@@ -67,6 +68,8 @@ class Caller:
     """The user whose permissions apply, who has either their own certificate or a manager acting for them."""
     certificate: str = ""
     """The fingerprint of the certificate, if the caller is a manager."""
+    requester: str = ""
+    """For an administrator's certificate that runs a task, who requested the task."""
     authorized: bool = False
     """Whether the authorizer (:mod:`hasys.api.server.authorization`) has checked the caller's permissions and allowed
     this call.
@@ -75,6 +78,8 @@ class Caller:
     @property
     def actor(self) -> str:
         """The caller's name in events and operations, such as ``admin``, ``agent/n1`` or ``kim via office``."""
+        if self.requester:
+            return self.requester
         if self.user is not None and self.role != USER:
             return f"{self.user.name} via {self.name}"
         return {NODE: f"agent/{self.name}", MANAGER: f"manager/{self.name}"}.get(self.role, self.name)
@@ -135,6 +140,8 @@ class Caller:
         """Return the metadata that identifies this caller to the leader when a follower forwards the request."""
         name = quote(self.name, safe="") if self.role == USER else self.name
         metadata = [(FORWARDED_KEY, f"{self.role}/{name}")]
+        if self.requester:
+            metadata.append((REQUESTER_KEY, quote(self.requester)))
         if self.certificate:
             metadata.append((CERTIFICATE_KEY, self.certificate))
         if self.user is not None and self.role != USER:
@@ -169,6 +176,7 @@ class Authenticator:
         pem: bytes | None = None,
         certificate: str = "",
         on_behalf: str | bytes | None = None,
+        requester: str = "",
     ) -> Caller:
         """Return the caller that presented a certificate.
 
@@ -181,7 +189,8 @@ class Authenticator:
         if forwarded is not None:
             caller = self._caller_from_forwarded_request(caller, forwarded, certificate)
         if on_behalf is None:
-            return caller
+            name = unquote(requester)[:_MAX_REQUESTER_CHARACTERS] if caller.role == ADMIN else ""
+            return replace(caller, requester=name) if name and name.isprintable() else caller
         if caller.role not in (ADMIN, MANAGER):
             raise Denied(
                 msg(

@@ -16,6 +16,14 @@ ON_BEHALF_KEY = "hasys-on-behalf"
 JSON escapes keep any name in ASCII. Older servers ignore the key. An elevated call adds ``"elevated": true``.
 """
 
+REQUESTER_KEY = "hasys-requester"
+"""The metadata key with which an administrator's certificate names, percent-encoded, who asked for a call.
+
+The name replaces the certificate's in the history, and has no effect on permissions. Older servers ignore the key.
+"""
+REQUESTER_VARIABLE = "HASYS_REQUESTER"
+"""The environment variable from which a client takes that name. It is set for the command of a task."""
+
 MAX_VALUE_BYTES = 16 * 1024
 """The maximum size of the value. gRPC limits the total metadata of a call."""
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import replace
 from typing import Any, Self, TypeVar
+from urllib.parse import quote
 
 import grpc
 from google.protobuf.message import Message
@@ -14,6 +16,7 @@ from google.protobuf.message import Message
 from hasys.api.client.caller_certificate_identity import REQUEST_ID_KEY
 from hasys.api.client.connection import CONNECT_TIMEOUT, ServerConnection, await_response
 from hasys.api.client.context import Context
+from hasys.api.client.impersonation import REQUESTER_KEY, REQUESTER_VARIABLE
 from hasys.api.client.retry import UNREACHABLE_TIMEOUT, Backoff, FirstResponseDeadline
 from hasys.api.client.tls import MAX_MESSAGE_BYTES, TlsIdentity
 from hasys.api.schema.errors import Older, Relist, TooLarge, from_status
@@ -57,7 +60,8 @@ class ServerPool:
 
         Such a client notices a frozen server only after :data:`hasys.api.client.connection.LONG_KEEPALIVE_SECONDS`.
         """
-        self.metadata: Metadata = ()
+        requester = os.environ.get(REQUESTER_VARIABLE, "")
+        self.metadata: Metadata = ((REQUESTER_KEY, quote(requester, errors="replace")),) if requester else ()
         """The metadata that is sent with every call."""
         self._borrows = False
         self.context = context

@@ -26,6 +26,7 @@ from hasys.api.server.caller_permission_lookup import AccessIndex
 from hasys.api.server.editor_permissions import check_editor_changes
 from hasys.api.server.node_diagnostics_service import requested_monitor
 from hasys.api.server.permissions import (
+    AWAITING_APPROVAL,
     DRILL,
     FORCED,
     NODE_MAINTENANCE,
@@ -262,6 +263,8 @@ class Authorizer:
                 yield "", (request.operation.group,)
             case api.InventoryRequest():
                 yield "", self._groups_eligible_for_node(request.node or self._writer.name)
+            case api.SubmitTaskRequest():
+                yield AWAITING_APPROVAL if request.await_approval else "", ("",)
             case api.TryMonitorRequest():
                 yield UNSTORED_MONITOR if request.HasField("spec") else "", (request.group,)
             case _:

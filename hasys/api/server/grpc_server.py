@@ -26,7 +26,7 @@ from hasys.api.client.caller_certificate_identity import (
     Caller,
     get_request_id,
 )
-from hasys.api.client.impersonation import ON_BEHALF_KEY
+from hasys.api.client.impersonation import ON_BEHALF_KEY, REQUESTER_KEY
 from hasys.api.client.tls import SERVER_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import to_status
 from hasys.api.schema.kinds import Ref
@@ -47,6 +47,7 @@ from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.status_service import StatusBuilder, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
+from hasys.api.server.tasks_service import TasksService
 from hasys.api.server.write_call_batching import WriteBatcher
 from hasys.config import Member, NodeConfig
 from hasys.model.cluster_view import ClusterView
@@ -63,7 +64,7 @@ from hasys.v1 import objects_pb2 as pb
 
 SERVICES = tuple(
     f"hasys.v1.{name}"
-    for name in ("Resources", "Operations", "Status", "WhatIf", "Differences", "Nodes", "Maintenance")
+    for name in ("Resources", "Operations", "Status", "WhatIf", "Differences", "Nodes", "Tasks", "Maintenance")
 )
 STATUS_GET, STATUS_WATCH = "/hasys.v1.Status/Get", "/hasys.v1.Status/Watch"
 """The RPCs that any member serves from local state when there is no leader."""
@@ -139,7 +140,11 @@ class ApiServer:
         served = [method for name, service in services.items() for method in service_methods(service, name)]
         self._authorizer = Authorizer(machine, writer, self.is_leader)
         nodes = NodesService(config, streams, machine, is_shared=bool(private_target))
-        node_methods = map(self._authorizer.wrap_with_authorization, service_methods(nodes, "Nodes"))
+        self._tasks = TasksService(config, self._authorizer.is_administrator, is_shared=bool(private_target))
+        node_methods = map(
+            self._authorizer.wrap_with_authorization,
+            (*service_methods(nodes, "Nodes"), *service_methods(self._tasks, "Tasks")),
+        )
         self._nodes = NodesRouter(config, self.authenticate, self._forwarder, node_methods)
         self._router = _Router(
             self, map(self._authorizer.wrap_with_authorization, (*served, *extra_methods(writer))), self._nodes.handlers
@@ -189,6 +194,7 @@ class ApiServer:
         """
         servers: dict[str, grpc.aio.Server] = {}
         health_task = asyncio.get_running_loop().create_task(self._health.run())
+        pruning_task = asyncio.get_running_loop().create_task(self._tasks.prune_periodically())
         try:
             if self._private_target:
                 servers[self._private_target] = await self._listen(self._private_target)
@@ -205,6 +211,7 @@ class ApiServer:
                 await asyncio.sleep(BIND_RETRY_SECONDS)
         finally:
             health_task.cancel()
+            pruning_task.cancel()
             self._end_watches(msg("api.shutting_down", "the server is shutting down"))
             await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
             await self._forwarder.close()
@@ -306,6 +313,7 @@ class ApiServer:
             pem=pem,
             certificate=metadata.get(CERTIFICATE_KEY, ""),
             on_behalf=metadata.get(ON_BEHALF_KEY),
+            requester=metadata.get(REQUESTER_KEY, ""),
         )
 
     def _identity_for_forwarding(self, path: str, context: Any) -> Caller:

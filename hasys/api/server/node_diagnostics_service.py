@@ -218,7 +218,7 @@ class NodesService:
 
 
 class NodesRouter:
-    """The gRPC handlers of the Nodes service on every member, which serve a call locally or forward it to its node."""
+    """The gRPC handlers of the Nodes and Tasks services, which serve a call locally or forward it to its node."""
 
     def __init__(
         self,

@@ -71,6 +71,11 @@ DEFAULT_RULE = _admin_rule(msg("permission.default", "make this request"))
 """The rule for calls that the table does not list."""
 UNSTORED_MONITOR = "not stored yet"
 """The subject for a monitor that is tried before it is stored."""
+AWAITING_APPROVAL = "for approval"
+"""The subject for a task that runs only after an administrator has approved it."""
+_REQUEST_TASK = PermissionRule(
+    Role.OPERATOR, Scope.ANY, NodeAccess.NO, msg("permission.request_tasks", "request tasks")
+)
 _CLUSTER_KINDS = ("Access", "Manager", "Cluster", "Fencing")
 """The kinds whose effect is not limited to a group."""
 
@@ -143,6 +148,13 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ),
     ("Nodes/Logs", ""): _admin_rule(msg("permission.read_logs", "read node logs")),
     ("Nodes/GetCa", ""): _admin_rule(msg("permission.read_ca", "query the CA key")),
+    ("Tasks/Submit", ""): _admin_rule(msg("permission.run_commands", "run commands")),
+    ("Tasks/Submit", AWAITING_APPROVAL): _REQUEST_TASK,
+    ("Tasks/Get", ""): _REQUEST_TASK,
+    ("Tasks/List", ""): _REQUEST_TASK,
+    ("Tasks/Approve", ""): _admin_rule(msg("permission.run_commands", "run commands")),
+    ("Tasks/Cancel", ""): _REQUEST_TASK,
+    ("Tasks/ReadFile", ""): _REQUEST_TASK,
     ("Maintenance/ListMembers", ""): _READ,
     ("Maintenance/AddMember", ""): _admin_rule(msg("permission.change_members", "change the membership")),
     ("Maintenance/RemoveMember", ""): _admin_rule(msg("permission.change_members", "change the membership")),

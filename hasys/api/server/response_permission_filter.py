@@ -264,4 +264,8 @@ _FILTERS: Mapping[type[Message], Callable[[ResponseFilter, Any], Message]] = {
     api.ListMembersResponse: _unfiltered,
     api.InventoryResponse: _filter_inventory,
     api.TryMonitorResponse: _filter_try_monitor,
+    # The Tasks service itself returns only the caller's own tasks.
+    api.Task: _unfiltered,
+    api.ListTasksResponse: _unfiltered,
+    api.ReadTaskFileResponse: _unfiltered,
 }

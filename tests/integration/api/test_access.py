@@ -22,7 +22,15 @@ from hasys.api.schema.user_roles import Role
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, RpcMethod, service_methods
-from hasys.api.server.permissions import DRILL, FORCED, NODE_MAINTENANCE, PERMISSION_TABLE, UNSTORED_MONITOR, NodeAccess
+from hasys.api.server.permissions import (
+    AWAITING_APPROVAL,
+    DRILL,
+    FORCED,
+    NODE_MAINTENANCE,
+    PERMISSION_TABLE,
+    UNSTORED_MONITOR,
+    NodeAccess,
+)
 from hasys.model.errors import HasysError, NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -75,6 +83,8 @@ def request_for(call: str, subject: str) -> Any:
         obj = pb.Object()
         getattr(obj, kind.field).metadata.CopyFrom(pb.Metadata(name=key.name, group=key.group))
         return api.ApplyRequest(objects=[obj])
+    if call == "Tasks/Submit":
+        request.await_approval = subject == AWAITING_APPROVAL
     if call == "Differences/Accept":
         request.group = "web"
     if call.startswith("Nodes/"):

@@ -1,0 +1,176 @@
+"""The ``hasys approve`` command, which shows a task that a user of the web manager has requested, and runs it."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import shlex
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+
+import click
+
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.output_translation import echo, translate, warn
+from hasys.model.coded_messages import join_texts, msg
+from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
+from hasys.model.task_states import RUNNING, SUCCEEDED, WAITING
+from hasys.v1 import api_pb2 as api
+
+_POLL_SECONDS = 0.3
+_MAX_SILENCE_SECONDS = 600.0
+"""How long to follow a task whose node does not respond. Some tasks restart the node's processes."""
+_COMMANDS_WITH_SECRET_RESULTS = frozenset(("backup", "cert", "invite", "manager", "member", "quarantine", "run"))
+
+
+@click.command()
+@click.argument("code", required=False)
+@click.option("--reject", is_flag=True, help="Reject the task instead of running it.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@context_option
+def approve(code: str | None, reject: bool, yes: bool) -> None:
+    """Review and run a task that was requested in the web manager.
+
+    The manager shows a CODE when a task needs more permissions than the user has there. This command shows who
+    requested the task and exactly what it runs, and asks for confirmation. The task then runs as root on its node.
+    The command works on any server, even without a majority. Without CODE, it lists the tasks that wait for approval.
+    """
+    if code is None:
+        _print_waiting(run_with_client(_list_waiting))
+        return
+    task = run_with_client(lambda cluster: _find(cluster, code.strip().lower()))
+    if task.state != WAITING:
+        raise Refused(
+            msg(
+                "task.not_waiting",
+                "task {id} is not waiting for approval ({state}): request it again in the web manager",
+                id=task.id,
+                state=task.state,
+            )
+        )
+    if reject:
+        run_with_client(lambda cluster: cluster.cancel_task(task))
+        echo(msg("cli_approve.rejected", "Rejected task {id}.", id=task.id))
+        return
+    for line in describe(task):
+        echo(line)
+    if not yes:
+        _confirm()
+    run_with_client(lambda cluster: _approve_and_follow(cluster, task))
+
+
+def describe(task: api.Task) -> Iterator[str]:
+    """Yield everything that determines what the task does. The requester's texts cannot hide or imitate other lines."""
+    yield msg("cli_approve.requester", "Requested by: {actor}", actor=_escape(task.actor))
+    yield msg("cli_approve.title", "Description by the requester: {title}", title=_escape(task.spec.title))
+    if task.spec.input:
+        yield msg("cli_approve.input", "Standard input:")
+        yield from _quote(task.spec.input)
+    for name, content in sorted(task.spec.files.items()):
+        digest = hashlib.sha256(content).hexdigest()
+        yield msg(
+            "cli_approve.file",
+            "File {name} ({size} bytes, SHA-256 {digest})",
+            name=name,
+            size=len(content),
+            digest=digest,
+        )
+        # Invalid bytes must not hide a script, so only compressed or encrypted content is left out.
+        text = content.decode(errors="replace")
+        if text.count("\ufffd") * 10 < len(text):
+            yield from _quote(text)
+        elif content:
+            yield msg("cli_approve.binary_file", "  This file is not text. Approve only if you trust its source.")
+    yield msg("cli_approve.command", "Runs as root on {node}: {command}", node=task.node, command=_command_line(task))
+    if _COMMANDS_WITH_SECRET_RESULTS.intersection(task.spec.arguments):
+        yield msg(
+            "cli_approve.secret_results",
+            "WARNING: the web manager receives the result, which can contain keys, tokens or the data of a service.",
+        )
+
+
+def _command_line(task: api.Task) -> str:
+    return _escape(shlex.join(["hasys", *task.spec.arguments]))
+
+
+def _quote(text: str) -> Iterator[str]:
+    return (f"  | {_escape(line)}" for line in text.removesuffix("\n").split("\n"))
+
+
+def _escape(text: str) -> str:
+    """Replace control characters, with which a requester could rewrite the screen."""
+    return "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
+
+
+def _confirm() -> None:
+    if not sys.stdin.isatty():
+        raise Refused(
+            msg(
+                "cli_failover.not_confirmed",
+                "not confirmed, so nothing was done; run this command on a terminal, or add --yes in a script",
+            )
+        )
+    click.confirm(translate(msg("cli_approve.confirm", "Run this task"), err=True), abort=True, err=True)
+
+
+async def _node_names(cluster: ClusterClient) -> list[str]:
+    return [node.name for node in (await cluster.status()).nodes]
+
+
+async def _find(cluster: ClusterClient, code: str) -> api.Task:
+    """Ask all nodes at once, so that a dead one causes no delay."""
+    requests = {asyncio.ensure_future(cluster.task(node, code)): node for node in await _node_names(cluster)}
+    try:
+        for request in asyncio.as_completed(requests):
+            with suppress(HasysError):
+                return await request
+    finally:
+        for pending in requests:
+            pending.cancel()
+        await asyncio.gather(*requests, return_exceptions=True)
+    errors = [str(error) for request in requests if not isinstance(error := request.exception(), NotFound)]
+    advice = msg(
+        "cli_approve.unknown_code", "no task has the code {code!r}: run 'hasys approve' to list the codes", code=code
+    )
+    raise NotFound(join_texts("; ", [advice, *errors]))
+
+
+async def _list_waiting(cluster: ClusterClient) -> list[api.Task]:
+    tasks: list[api.Task] = []
+    for result in await asyncio.gather(*map(cluster.tasks, await _node_names(cluster)), return_exceptions=True):
+        if isinstance(result, HasysError):
+            warn(str(result))
+        elif isinstance(result, BaseException):
+            raise result
+        else:
+            tasks += [task for task in result if task.state == WAITING]
+    return tasks
+
+
+def _print_waiting(tasks: list[api.Task]) -> None:
+    if not tasks:
+        echo(msg("cli_approve.none_waiting", "No task is waiting for approval."))
+    for task in tasks:
+        click.echo(f"{task.id}  {task.node}  {_escape(task.actor)}  {_command_line(task)}")
+
+
+async def _approve_and_follow(cluster: ClusterClient, task: api.Task) -> None:
+    task = await cluster.approve_task(task)
+    warn(msg("cli_approve.started", "Started task {id}. It continues if you press Ctrl-C.", id=task.id))
+    last_response = time.monotonic()
+    while task.state == RUNNING:
+        await asyncio.sleep(_POLL_SECONDS)
+        try:
+            previous, task = task, await cluster.task(task.node, task.id)
+        except HasysError as error:
+            if time.monotonic() - last_response > _MAX_SILENCE_SECONDS:
+                raise TimedOut(str(error)) from None
+            continue
+        last_response = time.monotonic()
+        click.echo(task.output[len(previous.output) :], nl=False)
+        click.echo(task.errors[len(previous.errors) :], nl=False, err=True)
+    if task.state != SUCCEEDED:
+        raise Refused(msg("cli_approve.failed", "task {id} did not succeed ({state})", id=task.id, state=task.state))
