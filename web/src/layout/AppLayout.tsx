@@ -24,6 +24,7 @@ import { HelpButton } from './HelpButton'
 import { LanguageToggle, ThemeToggle } from './Preferences'
 import { SearchButton } from './SearchButton'
 import { Sidebar } from './Sidebar'
+import { TaskDialogHost } from './TaskDialogHost'
 
 const Search = lazy(() => import('./Search'))
 
@@ -96,6 +97,7 @@ export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
           </ErrorBoundary>
         </div>
       </AppShell.Main>
+      <TaskDialogHost />
     </AppShell>
   )
 }
