@@ -27,6 +27,7 @@ from tests import ROOT
 from tests.e2e.install import root_filesystems
 from tests.e2e.install.bare_machine import PATH, BareMachine
 from tests.support.lab.environment import lab_or_skip
+from tests.support.ports import free_port
 from tools.version import Version, build_version, write_version
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
@@ -126,8 +127,7 @@ def installation(
 @contextmanager
 def _manager(installation: Installation) -> Iterator[tuple[str, ssl.SSLContext]]:
     """Run the web manager on the loopback address, and yield its URL and a TLS context that trusts only it."""
-    with socket.create_server(("127.0.0.1", 0)) as unused:
-        port = unused.getsockname()[1]
+    port = free_port()
     data = installation.home / "manager"
     command = installation.command(
         installation.program, "manager", "run", f"--listen=127.0.0.1:{port}", f"--data={data}"

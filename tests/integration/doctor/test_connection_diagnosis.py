@@ -21,6 +21,7 @@ from hasys.node import pki
 from tests.support import waiting
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message, pattern, starts_with_message
+from tests.support.ports import free_port
 
 
 @pytest.fixture(autouse=True)
@@ -149,9 +150,7 @@ def test_key_that_does_not_match_certificate_is_detected(cluster_dir: Path, fore
 
 
 def test_closed_port_yields_no_diagnosis(cluster_dir: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        closed_port = listener.getsockname()[1]
-    assert diagnose_unreachable(_context(cluster_dir, f"127.0.0.1:{closed_port}")) == ""
+    assert diagnose_unreachable(_context(cluster_dir, f"127.0.0.1:{free_port()}")) == ""
 
 
 def test_command_error_includes_cause(hasys: Run, cluster_dir: Path, foreign_dir: Path) -> None:

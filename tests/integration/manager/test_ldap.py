@@ -19,6 +19,7 @@ from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.model.errors import Unavailable
 from tests.support.messages import pattern
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:.*deprecated")]  # raised by ldap3
 LDIF = """\
@@ -61,8 +62,13 @@ START_TIMEOUT_SECONDS = 20.0
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Path]]:
-    """Run ``slapd`` and yield its ``ldaps://`` URL and its certificate. The next port accepts StartTLS."""
+def starttls_port() -> int:
+    return free_port()
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory, starttls_port: int) -> Iterator[tuple[str, Path]]:
+    """Run ``slapd`` and yield its ``ldaps://`` URL and its certificate."""
     program = shutil.which("slapd", path="/usr/sbin:/usr/local/sbin")
     if program is None:
         pytest.skip("needs Debian's slapd: make setup")
@@ -72,12 +78,9 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Path
     config = directory / "slapd.conf"
     config.write_text(SLAPD_CONFIG.format(certificate=certificate, key=key, directory=directory))
     subprocess.run(["/usr/sbin/slapadd", "-q", "-f", config], input=LDIF.encode(), check=True, capture_output=True)
-    with socket.create_server(("127.0.0.1", 0)) as sock:
-        port = sock.getsockname()[1]
-    url, plain = f"ldaps://127.0.0.1:{port}", f"ldap://127.0.0.1:{port + 1}"
-    with subprocess.Popen(
-        [program, "-f", config, "-h", f"{url} {plain}", "-d", "0"], stderr=subprocess.DEVNULL
-    ) as process:
+    port = free_port()
+    url, plain = f"ldaps://127.0.0.1:{port}", f"ldap://127.0.0.1:{starttls_port}"
+    with subprocess.Popen([program, "-f", config, "-h", f"{url} {plain}", "-d", "none"]) as process:
         try:
             _wait_for_port(port)
             yield url, certificate
@@ -114,12 +117,11 @@ async def test_ldap_verifies_password_and_returns_name_and_groups(server: tuple[
 
 
 async def test_password_is_sent_to_remote_server_only_after_starttls(
-    server: tuple[str, Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    server: tuple[str, Path], starttls_port: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    url, certificate = server
-    port = int(url.rpartition(":")[2]) + 1
+    _, certificate = server
     monkeypatch.setattr("hasys.manager.auth.sso.ldap.is_loopback", lambda _: False)
-    plain = f"ldap://127.0.0.1:{port}"
+    plain = f"ldap://127.0.0.1:{starttls_port}"
     assert await configure_sso(tmp_path, plain, certificate).authenticate("kim", "horse battery") == ExternalIdentity(
         "kim", ("operators",)
     )
@@ -160,9 +162,7 @@ async def test_ldap_users_and_local_users_share_one_login(
     assert (await accounts.login("kim", "horse battery", "here")).groups == ("operators",)
     with pytest.raises(Denied, match=pattern("login.bad_credentials")):
         await accounts.login("kim", "wrong words", "here")
-    with socket.create_server(("127.0.0.1", 0)) as sock:
-        port = sock.getsockname()[1]
-    configure_sso(tmp_path, f"ldaps://127.0.0.1:{port}", server[1])  # a closed port: the LDAP server is down
+    configure_sso(tmp_path, f"ldaps://127.0.0.1:{free_port()}", server[1])  # a closed port: the LDAP server is down
     with pytest.raises(Unavailable, match=pattern("ldap.server_unavailable")):
         await accounts.login("kim", "horse battery", "here")
     assert (await accounts.login("lee", "other words here", "here")).name == "lee"

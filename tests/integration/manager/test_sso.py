@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-import socket
 import ssl
 import time
 from collections.abc import Iterator
@@ -32,6 +31,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import ConfigRefused, Refused, Unavailable
 from tests.support.messages import english, pattern
 from tests.support.oidc import provider
+from tests.support.ports import free_port
 
 pytestmark = [
     pytest.mark.anyio,
@@ -188,8 +188,7 @@ async def test_password_login_works_when_provider_is_down(
     login_service: Door, accounts: AccountStore, sso_file: Path
 ) -> None:
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "lee", "horse battery")
-    with socket.create_server(("127.0.0.1", 0)) as sock:
-        port = sock.getsockname()[1]  # a free port that is closed again
+    port = free_port()
     _write(sso_file, f"openid: {{issuer: 'http://127.0.0.1:{port}', client: hasys}}")
     with pytest.raises(Unavailable, match=pattern("oidc.provider_unreachable")):
         await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))

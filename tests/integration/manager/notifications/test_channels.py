@@ -25,6 +25,7 @@ from tests.support.manager.notifications.event_builders import event, failover, 
 from tests.support.manager.notifications.harness import NOON, NotificationHarness
 from tests.support.manager.notifications.mailbox import Mailbox
 from tests.support.messages import english
+from tests.support.ports import free_port
 
 pytestmark = [
     pytest.mark.anyio,
@@ -127,7 +128,7 @@ async def test_mail_server_reply_is_reported_verbatim(server_context: ssl.SSLCon
         assert await send_error(authority="") == english(
             "delivery.certificate_rejected", output="self-signed certificate"
         )
-        assert "refused" in await send_error(port=_closed_port())
+        assert "refused" in await send_error(port=free_port())
         mailbox.data_reply = "452 mailbox\tfull"
         assert await send_error() == "452 mailbox full"
         mailbox.data_reply = "250 OK"
@@ -154,14 +155,6 @@ async def test_greylisted_recipient_is_retried_without_duplicates_for_others(
         await harness.advance(60, 2)
     assert mailbox.recipients == [["kim@example.com"], ["lee@example.com"]]
     assert [delivery.state for delivery in await harness.store.deliveries("", 10)] == ["delivered"]
-
-
-def _closed_port() -> int:
-    import socket
-
-    with socket.socket() as sock:
-        sock.bind((LOOPBACK, 0))
-        return int(sock.getsockname()[1])
 
 
 # ------------------------------------------------------------ web servers
@@ -330,7 +323,7 @@ async def test_syslog_over_stream_uses_octet_counting(
 
 async def test_syslog_reports_refused_connection() -> None:
     for protocol in ("udp", "tcp"):
-        contact = _syslog_contact(_closed_port(), protocol)
+        contact = _syslog_contact(free_port(), protocol)
         with pytest.raises(SendError, match="refused"):
             await send_in_thread(contact, _message(contact))
 
