@@ -25,6 +25,7 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 
 from hasys.api.schema.errors import Denied, Invalid, TooLarge
 from hasys.manager.auth.accounts import AccountStore
+from hasys.manager.auth.second_factors import SecondFactorRequired
 from hasys.manager.auth.sessions import NotAuthenticated, SessionStore
 from hasys.manager.cluster_api_proxy import Gateway
 from hasys.manager.cluster_registry import ClusterRegistry
@@ -54,6 +55,7 @@ SECURITY_HEADERS = {
 _ERROR_STATUSES: tuple[tuple[type[HasysError], int, str], ...] = (
     (NotAuthenticated, 401, "unauthenticated"),
     (ReauthenticationRequired, 403, "reauthenticate"),
+    (SecondFactorRequired, 403, "second-factor"),
     (Invalid, 400, "invalid"),
     (Denied, 403, "denied"),
     (TooLarge, 413, "invalid"),

@@ -32,6 +32,7 @@ class AccessLevel(Enum):
     """The authentication that an RPC requires."""
 
     ANONYMOUS = "any caller"
+    OWN_ACCOUNT = "authenticated users, even if they must still set up a second factor"
     USER = "authenticated users"
     ADMINISTRATOR = "administrators of the manager"
     CONFIRMED_USER = "recently authenticated users"
@@ -63,18 +64,39 @@ class Requester:
             raise NotAuthenticated(msg("login.required", "log in first"))
         return self.user
 
+    @property
+    def current_session(self) -> Session:
+        """The session of the logged-in user. Raises :class:`NotAuthenticated` if there is none."""
+        if self.session is None:
+            raise NotAuthenticated(msg("login.required", "log in first"))
+        return self.session
+
+    def require_recent_authentication(self) -> None:
+        if not self.recently_authenticated:
+            raise ReauthenticationRequired
+
     def authorize(self, level: AccessLevel) -> None:
         """Raise ``Denied`` unless the requester has the given access level."""
         if level is not AccessLevel.ANONYMOUS and self.current_user.locked:
             raise NotAuthenticated(msg("account.locked", "this account is locked; contact an administrator"))
+        if level not in (AccessLevel.ANONYMOUS, AccessLevel.OWN_ACCOUNT) and must_set_up_second_factor(
+            self.current_user, self.session
+        ):
+            raise NotAuthenticated(
+                msg("second_factor.setup_required", "set up two-factor authentication in the web manager first")
+            )
         for_administrators = level in (AccessLevel.ADMINISTRATOR, AccessLevel.CONFIRMED_ADMINISTRATOR)
         if for_administrators and not self.current_user.administrator:
             raise Denied(
                 msg("manager_api.administrator_required", "only administrators of the web manager may do this")
             )
-        needs_confirmation = level in (AccessLevel.CONFIRMED_USER, AccessLevel.CONFIRMED_ADMINISTRATOR)
-        if needs_confirmation and not self.recently_authenticated:
-            raise ReauthenticationRequired
+        if level in (AccessLevel.CONFIRMED_USER, AccessLevel.CONFIRMED_ADMINISTRATOR):
+            self.require_recent_authentication()
+
+
+def must_set_up_second_factor(user: User, session: Session | None) -> bool:
+    """Return whether the user lacks a required second factor. An OpenID Connect provider applies its own rules."""
+    return user.requires_second_factor and not user.has_second_factor and not (session is not None and session.oidc)
 
 
 @dataclass(frozen=True, slots=True)

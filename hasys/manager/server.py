@@ -20,6 +20,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.linux.sd_notify import READY, Notifier, inherited_fds
 from hasys.manager.acknowledgements import AcknowledgementStore
 from hasys.manager.auth.accounts import AccountStore
+from hasys.manager.auth.second_factors import SecondFactorStore
 from hasys.manager.auth.sessions import SessionStore
 from hasys.manager.auth.sso import SingleSignOn
 from hasys.manager.certificate import CertificateReloader, check_certificate
@@ -49,6 +50,7 @@ from hasys.manager.services.manifests import Manifests
 from hasys.manager.services.modules import Modules
 from hasys.manager.services.node_metrics import Figures
 from hasys.manager.services.notifications import Notifications
+from hasys.manager.services.second_factor import SecondFactor
 from hasys.manager.services.users import People
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
@@ -91,6 +93,7 @@ class Manager:
         sign_on = SingleSignOn(settings.data_dir.sign_on_file)
         self.accounts = AccountStore(database, time.time, time.monotonic, sign_on.authenticate)
         self.sessions = SessionStore(database, time.time, time.monotonic)
+        self.second_factors = SecondFactorStore(database, vault, time.time, time.monotonic)
         self.clusters = ClusterRegistry(settings.data_dir.clusters_dir, time.time)
         events, retention = EventStore(database), RetentionPolicy(database)
         self._outages = OutageLog(database, self.clusters)
@@ -107,12 +110,20 @@ class Manager:
         accounts, sessions, clusters = self.accounts, self.sessions, self.clusters
         can_operate = partial(_can_operate, clusters)
         self.methods = build_method_table(
-            service_methods(Door(accounts, sessions, sign_on, guest), AccessLevel.ANONYMOUS),
+            service_methods(Door(accounts, sessions, self.second_factors, sign_on, guest), AccessLevel.ANONYMOUS),
             service_methods(
                 Notifiers(NotifierRegistry(settings.data_dir), coordinator, self._notifications, clusters),
                 AccessLevel.ANONYMOUS,
             ),
-            service_methods(Own(accounts, sessions), AccessLevel.USER),
+            service_methods(Own(accounts, sessions, self.second_factors), AccessLevel.OWN_ACCOUNT),
+            service_methods(
+                SecondFactor(accounts, sessions, self.second_factors),
+                AccessLevel.OWN_ACCOUNT,
+                disable=AccessLevel.CONFIRMED_USER,
+                replace_recovery_codes=AccessLevel.CONFIRMED_USER,
+                reset=AccessLevel.CONFIRMED_ADMINISTRATOR,
+                set_policy=AccessLevel.CONFIRMED_ADMINISTRATOR,
+            ),
             service_methods(
                 People(accounts, sessions, clusters, sign_on),
                 AccessLevel.CONFIRMED_ADMINISTRATOR,  # Whoever controls an account has its rights in the clusters.

@@ -13,6 +13,7 @@ import { VisitorContext } from './state/visitor'
 const SetPassword = lazy(() => import('./pages/Login').then(({ SetPassword }) => ({ default: SetPassword })))
 const Login = lazy(() => import('./pages/Login').then(({ Login }) => ({ default: Login })))
 const ConfirmIdentity = lazy(() => import('./layout/ConfirmIdentity'))
+const RequiredSetup = lazy(() => import('./pages/account/RequiredSetup'))
 const SingleSignOnCallback = lazy(() =>
   import('./pages/SingleSignOn').then(({ SingleSignOnCallback }) => ({
     default: SingleSignOnCallback,
@@ -82,7 +83,7 @@ export function App({ initial }: { initial: Visitor | Error }) {
     })
   }, [refreshVisitor])
 
-  const name = visitor?.name
+  const name = visitor?.mustSetUpSecondFactor ? '' : visitor?.name
   const version = visitor?.version
   // biome-ignore lint/correctness/useExhaustiveDependencies: a change of streamCount reopens a stream that has ended
   useEffect(() => {
@@ -109,7 +110,7 @@ export function App({ initial }: { initial: Visitor | Error }) {
           <SingleSignOnCallback />
         ) : context.visitor.name ? (
           <>
-            <AppLayout managerUpgraded={managerUpgraded} />
+            {name ? <AppLayout managerUpgraded={managerUpgraded} /> : <RequiredSetup />}
             <IdentityPrompt key={context.visitor.name} />
           </>
         ) : (

@@ -31,6 +31,7 @@ for _command in (
     manager_enrollment.revoke,
     manager_install_and_link.install,
     manager_install_and_link.link,
+    manager_install_and_link.reset_second_factor,
     notifier.notifier,
 ):
     manager.add_command(_command)

@@ -1,4 +1,4 @@
-"""The ``hasys manager install`` and ``link`` commands: the web manager's systemd service and one-time login links."""
+"""The ``hasys manager`` commands that install the systemd service and restore a user's access."""
 
 from __future__ import annotations
 
@@ -16,6 +16,16 @@ from hasys.model.coded_messages import msg
 from hasys.node.manager_systemd_units import SandboxedService
 
 MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: web interface")
+_data_option = click.option(
+    "--data",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="The manager's data directory.  [default: /var/lib/hasys-manager for root, otherwise "
+    "~/.local/share/hasys-manager]",
+)
+_database_option = click.option(
+    "--database", metavar="URL", default="", help="The database URL that was given to 'hasys manager run'."
+)
 
 
 @click.command()
@@ -92,14 +102,8 @@ def install(
 
 @click.command()
 @click.argument("name", required=False, default="")
-@click.option(
-    "--data",
-    metavar="DIR",
-    type=click.Path(path_type=Path),
-    help="The manager's data directory.  [default: /var/lib/hasys-manager for root, otherwise "
-    "~/.local/share/hasys-manager]",
-)
-@click.option("--database", metavar="URL", default="", help="The database URL that was given to 'hasys manager run'.")
+@_data_option
+@_database_option
 def link(name: str, data: Path | None, database: str) -> None:
     """Print a one-time link with which the user NAME can set a new password.
 
@@ -111,12 +115,40 @@ def link(name: str, data: Path | None, database: str) -> None:
     _print_login_link(DataDirectory((data or default_data_directory()).expanduser().resolve()), database, name)
 
 
+@click.command("reset-second-factor")
+@click.argument("name")
+@_data_option
+@_database_option
+def reset_second_factor(name: str, data: Path | None, database: str) -> None:
+    """Turn off two-factor authentication for the user NAME.
+
+    Use it when the user has lost both the authenticator app and the recovery codes. The password stays the same.
+    """
+    with requires_extra("manager"):
+        from hasys.manager.auth import login_links
+        from hasys.manager.data_directory import DataDirectory, default_data_directory
+    data_dir = DataDirectory((data or default_data_directory()).expanduser().resolve())
+    if asyncio.run(login_links.reset_second_factor(data_dir, database, name)):
+        echo(msg("cli_manager.second_factor_reset", "{user} can now log in with the password alone.", user=name))
+    else:
+        echo(msg("cli_manager.no_second_factor", "{user} has no second factor. Nothing was changed.", user=name))
+
+
 def _print_login_link(data_dir: object, database: str, name: str) -> None:
     from hasys.manager.auth.login_links import create_login_link
     from hasys.manager.data_directory import DataDirectory
 
     assert isinstance(data_dir, DataDirectory)
     login_link = asyncio.run(create_login_link(data_dir, database, name))
+    if login_link.needs_code:
+        warn(
+            msg(
+                "cli_manager.link_needs_code",
+                "{user} also needs a code from the authenticator app or a recovery code; if both are lost, run "
+                "'hasys manager reset-second-factor'",
+                user=name,
+            )
+        )
     if login_link.token:
         echo(msg("cli_manager.login_link", "Open this one-time link within a day:"))
     click.echo(login_link.url)

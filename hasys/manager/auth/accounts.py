@@ -6,8 +6,9 @@ import asyncio
 import hashlib
 import secrets
 import unicodedata
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from enum import StrEnum
 
 import sqlalchemy as sa
 from argon2 import PasswordHasher
@@ -18,13 +19,29 @@ from hasys.manager.auth.login_throttle import LoginThrottle
 from hasys.manager.auth.password_policy import MAX_PASSWORD_LENGTH, check_password, normalize_password
 from hasys.manager.auth.sso.identity import ExternalIdentity
 from hasys.manager.database import Database
-from hasys.manager.database.tables import AUDIT_LOG, LOGIN_LINKS, USERS
+from hasys.manager.database.tables import AUDIT_LOG, LOGIN_LINKS, SECOND_FACTORS, SETTINGS, USERS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, NotFound, Refused
 
 LINK_VALIDITY_HOURS = 24.0
 _MAX_NAME_LENGTH = 64
 _BAD_CREDENTIALS = msg("login.bad_credentials", "incorrect user name or password")
+
+_POLICY_SETTING = "second_factor.policy"
+_SELECT_POLICY = sa.select(SETTINGS.c.value).where(SETTINGS.c.name == _POLICY_SETTING)
+_SELECT_USERS = sa.select(
+    USERS,
+    sa.exists().where(SECOND_FACTORS.c.name == USERS.c.name).label("has_second_factor"),
+    _SELECT_POLICY.scalar_subquery().label("policy"),
+)
+
+
+class SecondFactorPolicy(StrEnum):
+    """The users who must have a second factor."""
+
+    OPTIONAL = "optional"
+    ADMINISTRATORS = "administrators"
+    ALL = "all"
 
 
 class BadCredentials(Denied):
@@ -48,6 +65,8 @@ class User:
     time_zone: str = ""
     groups: tuple[str, ...] = ()
     """The user's groups in the external directory, as of the latest login through that directory."""
+    has_second_factor: bool = False
+    requires_second_factor: bool = False
 
 
 Authenticator = Callable[[str, str], Awaitable[ExternalIdentity | None]]
@@ -110,10 +129,13 @@ class AccountStore:
         await self._database.transact(write)
         return token
 
-    async def redeem_link(self, token: str, name: str, password: str) -> User:
+    async def redeem_link(
+        self, token: str, name: str, password: str, authorize: Callable[[User], Awaitable[None]] | None = None
+    ) -> User:
         """Consume a one-time link, set the password and return the user.
 
-        ``name`` is used only for the first administrator. Any other link already identifies its user.
+        ``name`` is used only for the first administrator. Any other link already identifies its user. ``authorize``
+        is called with that user before anything changes, and refuses by raising an error.
         """
         name = normalize_name(name)
         is_valid_link = (LOGIN_LINKS.c.digest == hash_token(token)) & (LOGIN_LINKS.c.ends >= self._clock())
@@ -126,6 +148,8 @@ class AccountStore:
             raise Denied(msg("login.link_invalid", "this link has expired or was already used; request a new one"))
         check_name(linked_name or name)
         check_password(password, linked_name or name)
+        if linked_name and authorize is not None:
+            await authorize(await self.find(linked_name))
         hashed = await self._hash_password(password)
 
         def write(connection: sa.Connection) -> None:
@@ -156,7 +180,7 @@ class AccountStore:
         name = normalize_name(name)
         keys = (f"name {name}", f"address {address}")
         async with self._hash_lock:
-            self._check_throttle(keys)
+            self._throttle.check(keys)
             stored_hash = await self._database.transact(
                 lambda connection: connection.execute(sa.select(USERS.c.password).where(USERS.c.name == name)).scalar()
             )
@@ -167,19 +191,13 @@ class AccountStore:
         identity = None
         if not stored_hash:
             async with self._directory_lock:
-                self._check_throttle(keys)
+                self._throttle.check(keys)
                 identity = await self._authenticate(name, password)
         if identity is None:
             self._throttle.record_failure(keys)
             raise BadCredentials(_BAD_CREDENTIALS)
         self._throttle.record_success(keys[0])
         return await self.admit_external_user(identity)
-
-    def _check_throttle(self, keys: Iterable[str]) -> None:
-        if (delay := self._throttle.remaining_delay(keys)) > 0:
-            raise Denied(
-                msg("login.throttled", "too many failed login attempts; try again in {seconds:.0f} s", seconds=delay)
-            )
 
     async def admit_external_user(self, identity: ExternalIdentity) -> User:
         """Admit a user whom an external provider has authenticated. Raises ``Denied``.
@@ -234,7 +252,7 @@ class AccountStore:
     # ------------------------------------------------------------ account administration
     async def list_users(self) -> list[User]:
         def read(connection: sa.Connection) -> list[User]:
-            return [_user_from_row(row) for row in connection.execute(sa.select(USERS).order_by(USERS.c.name))]
+            return [_user_from_row(row) for row in connection.execute(_SELECT_USERS.order_by(USERS.c.name))]
 
         return await self._database.transact(read)
 
@@ -242,7 +260,7 @@ class AccountStore:
         """Return the user with this name. Raises ``NotFound``."""
 
         def read(connection: sa.Connection) -> User | None:
-            row = connection.execute(sa.select(USERS).where(USERS.c.name == name)).first()
+            row = connection.execute(_SELECT_USERS.where(USERS.c.name == name)).first()
             return _user_from_row(row) if row is not None else None
 
         user = await self._database.transact(read)
@@ -280,6 +298,24 @@ class AccountStore:
                 raise NotFound(msg("account.not_found", "user {user!r} does not exist", user=name[:_MAX_NAME_LENGTH]))
             connection.execute(sa.delete(LOGIN_LINKS).where(LOGIN_LINKS.c.name == name))
             _require_local_admin_exists(connection)
+
+        await self._database.transact(write)
+
+    # ------------------------------------------------------------ second factors
+    async def remove_second_factor(self, name: str) -> bool:
+        """Remove a user's key and recovery codes, and return whether there were any. Raises ``NotFound``."""
+        await self.find(name)
+        statement = sa.delete(SECOND_FACTORS).where(SECOND_FACTORS.c.name == name)
+        return await self._database.transact(lambda connection: connection.execute(statement).rowcount > 0)
+
+    async def second_factor_policy(self) -> str:
+        stored = await self._database.transact(lambda connection: connection.execute(_SELECT_POLICY).scalar())
+        return stored or SecondFactorPolicy.OPTIONAL.value
+
+    async def set_second_factor_policy(self, policy: SecondFactorPolicy) -> None:
+        def write(connection: sa.Connection) -> None:
+            connection.execute(sa.delete(SETTINGS).where(SETTINGS.c.name == _POLICY_SETTING))
+            connection.execute(sa.insert(SETTINGS).values(name=_POLICY_SETTING, value=policy.value))
 
         await self._database.transact(write)
 
@@ -342,8 +378,12 @@ def _require_local_admin_exists(connection: sa.Connection) -> None:
 
 def _user_from_row(row: sa.Row[tuple[object, ...]]) -> User:
     columns = row._mapping
+    requires_second_factor = columns["policy"] == SecondFactorPolicy.ALL or (
+        columns["policy"] == SecondFactorPolicy.ADMINISTRATORS and columns["administrator"]
+    )
     return User(
         columns["name"], columns["administrator"], columns["locked"], not columns["password"], columns["seen"],
         columns["language"], columns["theme"], columns["time_zone"],
         tuple(columns["groups"].split("\n")) if columns["groups"] else (),
+        bool(columns["has_second_factor"]), requires_second_factor,
     )  # fmt: skip

@@ -1,9 +1,11 @@
-"""Create one-time login links from the command line. The manager does not have to be running."""
+"""Create login links and reset second factors from the command line. The manager does not have to be running."""
 
 from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from hasys.manager.auth.accounts import AccountStore
@@ -22,6 +24,8 @@ class LoginLink:
 
     base_url: str
     token: str
+    needs_code: bool = False
+    """The user has a second factor, which the link does not replace."""
 
     @property
     def url(self) -> str:
@@ -33,6 +37,24 @@ async def create_login_link(data_dir: DataDirectory, database_url: str, name: st
 
     Raises ``Refused`` or ``NotFound``.
     """
+    async with _open_accounts(data_dir, database_url) as accounts:
+        token = await accounts.invite(name) if name else await accounts.create_bootstrap_link()
+        needs_code = bool(name) and (await accounts.find(name)).has_second_factor
+    return LoginLink(data_dir.url_file.read_text("utf-8").strip(), token, needs_code)
+
+
+async def reset_second_factor(data_dir: DataDirectory, database_url: str, name: str) -> bool:
+    """Remove a user's second factor, and return whether there was one. Raises ``Refused`` or ``NotFound``."""
+    async with _open_accounts(data_dir, database_url) as accounts:
+        removed = await accounts.remove_second_factor(name)
+        if removed:
+            action = msg("audit.second_factor_reset", "reset the two-factor authentication of {user}", user=name)
+            await accounts.audit("hasys manager", action, "")
+    return removed
+
+
+@asynccontextmanager
+async def _open_accounts(data_dir: DataDirectory, database_url: str) -> AsyncIterator[AccountStore]:
     if not data_dir.url_file.exists():
         raise Refused(
             msg(
@@ -44,8 +66,6 @@ async def create_login_link(data_dir: DataDirectory, database_url: str, name: st
         )
     database = await asyncio.to_thread(Database, database_url or data_dir.database_url)
     try:
-        accounts = AccountStore(database, time.time, time.monotonic)
-        token = await accounts.invite(name) if name else await accounts.create_bootstrap_link()
+        yield AccountStore(database, time.time, time.monotonic)
     finally:
         database.close()
-    return LoginLink(data_dir.url_file.read_text("utf-8").strip(), token)

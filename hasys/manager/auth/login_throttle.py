@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from hasys.api.schema.errors import Denied
+from hasys.model.coded_messages import msg
+
 FREE_ATTEMPTS = 5
 """The number of failures at which the delays begin. Users mistype passwords."""
 INITIAL_DELAY_SECONDS, MAX_DELAY_SECONDS = 2.0, 300.0
@@ -29,6 +32,13 @@ class LoginThrottle:
                 due = last + min(MAX_DELAY_SECONDS, INITIAL_DELAY_SECONDS * 2 ** min(count - FREE_ATTEMPTS, 20))
                 delay = max(delay, due - now)
         return delay
+
+    def check(self, keys: Iterable[str]) -> None:
+        """Raise ``Denied`` if an attempt with these keys is not allowed yet."""
+        if (delay := self.remaining_delay(keys)) > 0:
+            raise Denied(
+                msg("login.throttled", "too many failed login attempts; try again in {seconds:.0f} s", seconds=delay)
+            )
 
     def record_failure(self, keys: Iterable[str]) -> None:
         now = self._clock()

@@ -79,7 +79,7 @@ def _secret_destination_settings(contact: pb.Contact) -> tuple[object, ...]:
 
 
 class SecretCipher:
-    """Encrypts the secrets of contacts, so that a copy of the database alone does not reveal them."""
+    """Encrypts the secrets of contacts and users, so that a copy of the database alone does not reveal them."""
 
     def __init__(self, path: Path) -> None:
         """Load the key from ``path``. The key is created on the first start."""
@@ -87,20 +87,27 @@ class SecretCipher:
             create_and_sync_file(path, Fernet.generate_key())
         self._key = Fernet(path.read_bytes())
 
+    def encrypt(self, text: str) -> str:
+        return self._key.encrypt(text.encode()).decode()
+
+    def decrypt(self, ciphertext: str) -> str | None:
+        """Return the plain text, or None if it was encrypted with another key."""
+        try:
+            return self._key.decrypt(ciphertext.encode()).decode()
+        except InvalidToken:
+            return None
+
     def encrypt_secrets(self, contact: pb.Contact) -> str:
-        return self._key.encrypt(
-            json.dumps({name: secret.value for name, secret in secret_fields(contact)}).encode()
-        ).decode()
+        return self.encrypt(json.dumps({name: secret.value for name, secret in secret_fields(contact)}))
 
     def decrypt_secrets(self, contact: pb.Contact, ciphertext: str) -> None:
         """Decrypt the secrets into the contact.
 
         If they were encrypted with another key, they stay empty, and the error appears when the contact is used.
         """
-        try:
-            values = json.loads(self._key.decrypt(ciphertext.encode()))
-        except InvalidToken:
+        if (text := self.decrypt(ciphertext)) is None:
             return
+        values = json.loads(text)
         for name, secret in secret_fields(contact):
             secret.value, secret.known = values.get(name, ""), False
 

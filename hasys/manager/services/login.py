@@ -11,6 +11,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys import __version__
 from hasys.api.schema.errors import Denied
 from hasys.manager.auth.accounts import AccountStore, BadCredentials, User, normalize_name
+from hasys.manager.auth.second_factors import SecondFactorStore
 from hasys.manager.auth.sessions import (
     MAX_AGE_SECONDS,
     RECENT_AUTHENTICATION_SECONDS,
@@ -19,7 +20,7 @@ from hasys.manager.auth.sessions import (
     SessionStore,
 )
 from hasys.manager.auth.sso import ExternalIdentity, SingleSignOn
-from hasys.manager.rpc_dispatch import Requester
+from hasys.manager.rpc_dispatch import Requester, must_set_up_second_factor
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -42,7 +43,8 @@ def current_user_to_proto(user: User | None, session: Session | None, *, unused:
     preferences = pb.Preferences(language=user.language, theme=user.theme, time_zone=user.time_zone)
     return pb.Visitor(
         name=user.name, administrator=user.administrator, preferences=preferences, token=csrf_token(session),
-        version=__version__, oidc=session.oidc,
+        version=__version__, oidc=session.oidc, second_factor=user.has_second_factor,
+        must_set_up_second_factor=must_set_up_second_factor(user, session),
     )  # fmt: skip
 
 
@@ -50,13 +52,19 @@ class Door:
     """The login service. Its methods need no session."""
 
     def __init__(
-        self, accounts: AccountStore, sessions: SessionStore, sign_on: SingleSignOn, guest: tuple[str, str] = ("", "")
+        self,
+        accounts: AccountStore,
+        sessions: SessionStore,
+        factors: SecondFactorStore,
+        sign_on: SingleSignOn,
+        guest: tuple[str, str] = ("", ""),
     ) -> None:
         """Create the service. ``guest`` is the user name and token of a reusable link that logs in without a
         password.
         """
         self._accounts = accounts
         self._sessions = sessions
+        self._factors = factors
         self._sign_on = sign_on
         self._guest_user, self._guest_token = guest
 
@@ -68,17 +76,36 @@ class Door:
         return response
 
     async def login(self, request: pb.LoginRequest, requester: Requester) -> pb.Visitor:
-        """Log in with a user name and password."""
-        return await self._start_session(
-            await self._accounts.login(request.name, request.password, requester.address), requester
-        )
+        """Log in with a user name and password, and with a code if the user has a second factor."""
+        user = await self._accounts.login(request.name, request.password, requester.address)
+        await self._check_second_factor(user, request.code, requester)
+        return await self._start_session(user, requester)
+
+    async def _check_second_factor(self, user: User, code: str, requester: Requester) -> None:
+        if not user.has_second_factor:
+            return
+        try:
+            await _verify_code(self._accounts, self._factors, user.name, code, requester.address)
+        except BadCredentials:  # This may be the only sign that an attacker knows the password.
+            await self._accounts.audit(
+                user.name, msg("audit.login_code_invalid", "entered an incorrect code at login"), requester.address
+            )
+            raise
 
     async def enter(self, request: pb.EnterRequest, requester: Requester) -> pb.Visitor:
-        """Log in with a link. A one-time link sets a new password and ends all earlier sessions of the user."""
+        """Log in with a link. A one-time link sets a new password and ends all earlier sessions of the user.
+
+        The link replaces only the password, so a user who has a second factor also needs a code.
+        """
         if self._guest_token and hmac.compare_digest(request.token.encode(), self._guest_token.encode()):
             # The guest has no password to confirm.
             return await self._start_session(await self._accounts.find(self._guest_user), requester, math.inf)
-        user = await self._accounts.redeem_link(request.token, request.name, request.password)
+        user = await self._accounts.redeem_link(
+            request.token,
+            request.name,
+            request.password,
+            lambda linked: self._check_second_factor(linked, request.code, requester),
+        )
         await self._sessions.revoke(user.name)
         await self._accounts.audit(
             user.name, msg("audit.password_set_by_link", "set a password with a one-time link"), requester.address
@@ -170,28 +197,36 @@ class Door:
 class Own:
     """The service with which logged-in users manage their own password, preferences and sessions."""
 
-    def __init__(self, accounts: AccountStore, sessions: SessionStore) -> None:
+    def __init__(self, accounts: AccountStore, sessions: SessionStore, factors: SecondFactorStore) -> None:
         self._accounts = accounts
         self._sessions = sessions
+        self._factors = factors
 
     async def confirm(self, request: pb.ConfirmRequest, requester: Requester) -> pb.ConfirmResponse:
-        """Check the user's password, and let this session make sensitive calls for the next five minutes."""
-        assert requester.session is not None
+        """Check the user's password or code, and let this session make sensitive calls for the next five minutes."""
         try:
-            await self._accounts.login(requester.name, request.password, requester.address)
+            if request.code:
+                await _verify_code(self._accounts, self._factors, requester.name, request.code, requester.address)
+            else:
+                await self._accounts.login(requester.name, request.password, requester.address)
         except BadCredentials:
             await self._accounts.audit(
                 requester.name, msg("audit.confirmation_failed", "failed to confirm their identity"), requester.address
             )
+            if request.code:
+                raise
             raise BadCredentials(msg("login.bad_password", "incorrect password")) from None
         await self._accounts.audit(
             requester.name, msg("audit.confirmed", "confirmed their identity"), requester.address
         )
-        self._sessions.confirm(requester.session)
+        self._sessions.confirm(requester.current_session)
         return pb.ConfirmResponse()
 
     async def change_password(self, request: pb.ChangePasswordRequest, requester: Requester) -> pb.Visitor:
         await self._accounts.change_password(requester.name, request.old, request.new, requester.address)
+        await self._accounts.audit(
+            requester.name, msg("audit.password_changed", "changed their password"), requester.address
+        )
         await self._end_other_sessions(requester)
         return current_user_to_proto(requester.user, requester.session)
 
@@ -232,6 +267,12 @@ class Own:
     async def _end_other_sessions(self, requester: Requester) -> None:
         current = requester.session.digest if requester.session else ""
         await self._sessions.revoke(requester.name, lambda session: session.digest != current)
+
+
+async def _verify_code(accounts: AccountStore, factors: SecondFactorStore, name: str, code: str, address: str) -> None:
+    """Consume a code of a user's second factor, and record the use of a recovery code. Raises ``Denied``."""
+    if await factors.verify(name, code):
+        await accounts.audit(name, msg("audit.recovery_code_used", "used a recovery code"), address)
 
 
 def timestamp_from_seconds(seconds: float) -> Timestamp:

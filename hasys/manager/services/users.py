@@ -44,7 +44,7 @@ class People:
             pb.Person(
                 name=user.name, administrator=user.administrator, locked=user.locked, invited=user.passwordless,
                 seen=None if user.last_login is None else timestamp_from_seconds(user.last_login),
-                groups=user.groups,
+                groups=user.groups, second_factor=user.has_second_factor,
                 standings=[_cluster_roles(cluster, user, requester, names) for cluster in self._clusters],
             )
             for user in accounts

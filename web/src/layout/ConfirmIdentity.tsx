@@ -3,6 +3,7 @@ import { Alert, Button, Modal, PasswordInput } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { useEffect, useState } from 'react'
 import { rpc } from '../api/client'
+import { CodeInput } from '../components/CodeInput'
 import { Own } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import { CONFIRMATION_CHANNEL, SSO_CONFIRMATION_URL } from '../state/url'
@@ -15,12 +16,13 @@ const OWNS_ESCAPE = { 'data-mantine-stop-propagation': true }
 
 export default function ConfirmIdentity({ onDone }: { onDone: (confirmed: boolean) => void }) {
   const { t } = useI18n()
-  const { name, oidc } = useVisitor()
-  const [password, setPassword] = useState('')
+  const { name, oidc, secondFactor } = useVisitor()
+  const [usesCode, setUsesCode] = useState(false)
+  const [input, setInput] = useState('')
   const confirm = useMutation({
-    mutationFn: () => rpc(Own.method.confirm, { password }),
+    mutationFn: () => rpc(Own.method.confirm, usesCode ? { code: input } : { password: input }),
     onSuccess: () => onDone(true),
-    onError: () => setPassword(''),
+    onError: () => setInput(''),
   })
   // The dialog is unmounted while it is open, so Mantine does not return the focus.
   const [previousFocus] = useState(document.activeElement)
@@ -52,15 +54,31 @@ export default function ConfirmIdentity({ onDone }: { onDone: (confirmed: boolea
         <p className="quiet">{t(oidc ? 'confirm.whySignOn' : 'confirm.why')}</p>
         {/* A password manager selects the entry by this field. */}
         <input hidden readOnly autoComplete="username" value={name} />
-        {!oidc && (
+        {usesCode && <CodeInput value={input} onChange={setInput} autoFocus {...OWNS_ESCAPE} />}
+        {!oidc && !usesCode && (
           <PasswordInput
             label={t('login.password')}
-            value={password}
-            onChange={(event) => setPassword(event.currentTarget.value)}
+            value={input}
+            onChange={(event) => setInput(event.currentTarget.value)}
             autoComplete="current-password"
             data-autofocus
             {...OWNS_ESCAPE}
           />
+        )}
+        {secondFactor && !oidc && (
+          <button
+            type="button"
+            className="link small"
+            style={{ alignSelf: 'flex-start' }}
+            onClick={() => {
+              setUsesCode(!usesCode)
+              setInput('')
+              confirm.reset()
+            }}
+            {...OWNS_ESCAPE}
+          >
+            {t(usesCode ? 'confirm.usePassword' : 'confirm.useCode')}
+          </button>
         )}
         {confirm.error && (
           <Alert color="red" role="alert">
@@ -71,7 +89,7 @@ export default function ConfirmIdentity({ onDone }: { onDone: (confirmed: boolea
           <Button variant="default" onClick={() => onDone(false)} {...OWNS_ESCAPE}>
             {t('action.no')}
           </Button>
-          <Button type="submit" loading={confirm.isPending} disabled={!oidc && !password} {...OWNS_ESCAPE}>
+          <Button type="submit" loading={confirm.isPending} disabled={!oidc && !input} {...OWNS_ESCAPE}>
             {t('confirm.confirm')}
           </Button>
         </div>

@@ -7,17 +7,19 @@ import { Own, type Session } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import { useUpdateVisitor, useVisitor } from '../state/visitor'
 import classes from './Account.module.css'
+import { SecondFactorPanel } from './account/SecondFactorPanel'
 
-/** Render the user's own account: time zone, password and active sessions. */
+/** Render the user's own account: time zone, password, second factor and active sessions. */
 export default function Account() {
-  const { name } = useVisitor()
+  const { name, oidc } = useVisitor()
   return (
     <div className="stack" style={{ maxWidth: 760 }}>
       <Title order={1} size="h3">
         {name}
       </Title>
       <TimeZonePanel />
-      <PasswordPanel />
+      {!oidc && <PasswordPanel />}
+      <SecondFactorPanel />
       <SessionsPanel />
     </div>
   )

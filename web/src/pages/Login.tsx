@@ -2,7 +2,8 @@
 import { Alert, Button, Paper, PasswordInput, TextInput, Title } from '@mantine/core'
 import { type FormEvent, type ReactNode, useCallback, useEffect, useState } from 'react'
 import { BASE_PATH } from '../api/basePath'
-import { ApiError, rpc } from '../api/client'
+import { ApiError, hasCode, rpc } from '../api/client'
+import { CodeInput } from '../components/CodeInput'
 import { Logo } from '../components/Logo'
 import { Door } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
@@ -22,7 +23,7 @@ export function Login() {
   return (
     <AuthForm
       heading={t('login.login')}
-      onSubmit={async () => updateVisitor(await rpc(Door.method.login, { name, password }))}
+      onSubmit={async (code) => updateVisitor(await rpc(Door.method.login, { name, password, code }))}
       ready={name !== '' && password !== ''}
       submitLabel={t('login.login')}
       hint={hasNoAccounts ? t('login.noAccounts') : t('login.forgotten')}
@@ -55,8 +56,8 @@ export function SetPassword() {
   const [repeated, setRepeated] = useState('')
   const token = location.hash.slice(1)
   const redeemLink = useCallback(
-    async (name: string, password: string) => {
-      const visitor = await rpc(Door.method.enter, { token, name, password })
+    async (name: string, password: string, code = '') => {
+      const visitor = await rpc(Door.method.enter, { token, name, password, code })
       history.replaceState(null, '', `${BASE_PATH}/`)
       updateVisitor(visitor)
     },
@@ -69,7 +70,7 @@ export function SetPassword() {
   return (
     <AuthForm
       heading={t(hasNoAccounts ? 'login.welcome' : 'login.choose')}
-      onSubmit={() => redeemLink(hasNoAccounts ? name : '', password)}
+      onSubmit={(code) => redeemLink(hasNoAccounts ? name : '', password, code)}
       ready={
         token !== '' &&
         password.length >= MIN_PASSWORD_LENGTH &&
@@ -119,10 +120,14 @@ interface AuthFormProps {
   ready: boolean
   /** An alternative login method. */
   alternative?: ReactNode
-  onSubmit: () => Promise<void>
+  /** `code` is empty until the manager has asked for the second factor. */
+  onSubmit: (code: string) => Promise<void>
 }
 
 function AuthForm({ heading, children, submitLabel, hint, ready, alternative, onSubmit }: AuthFormProps) {
+  const { t } = useI18n()
+  /** Undefined until the manager asks for the second factor. */
+  const [code, setCode] = useState<string>()
   const [errorMessage, setErrorMessage] = useState('')
   const [busy, setBusy] = useState(false)
   const submit = async (event: FormEvent) => {
@@ -130,9 +135,10 @@ function AuthForm({ heading, children, submitLabel, hint, ready, alternative, on
     setBusy(true)
     setErrorMessage('')
     try {
-      await onSubmit()
+      await onSubmit(code ?? '')
     } catch (error) {
-      setErrorMessage(error instanceof ApiError ? error.message : String(error))
+      if (hasCode(error, 'second-factor') && code === undefined) setCode('')
+      else setErrorMessage(error instanceof ApiError ? error.message : String(error))
       setBusy(false)
     }
   }
@@ -156,11 +162,12 @@ function AuthForm({ heading, children, submitLabel, hint, ready, alternative, on
           </Alert>
         )}
         {children}
+        {code !== undefined && <CodeInput value={code} onChange={setCode} autoFocus />}
         <Button type="submit" size="md" loading={busy} disabled={!ready}>
           {submitLabel}
         </Button>
         {alternative}
-        <p className="quiet small">{hint}</p>
+        <p className="quiet small">{code === undefined ? hint : t('secondFactor.lost')}</p>
       </Paper>
     </main>
   )

@@ -11,6 +11,7 @@ import { useI18n } from '../i18n/format'
 import { useSave } from './notifications/useSave'
 import { AuditLog } from './users/AuditLog'
 import { AUDIT_LOG_KEY, USERS_KEY } from './users/queryKeys'
+import { SecondFactorPolicy } from './users/SecondFactorPolicy'
 import { UserRow } from './users/UserRow'
 
 /**
@@ -48,6 +49,7 @@ export default function Users() {
           ))}
         </ul>
       </Panel>
+      <SecondFactorPolicy />
       <AuditLog />
       <Modal
         opened={adding}

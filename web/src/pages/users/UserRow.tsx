@@ -2,7 +2,7 @@ import { ActionIcon, Alert, Menu } from '@mantine/core'
 import IconDots from '@tabler/icons-react/icons/IconDots'
 import { rpc } from '../../api/client'
 import { Health } from '../../components/Health'
-import { People, type Person } from '../../generated/hasys/manager/v1/manager_pb'
+import { People, type Person, SecondFactor } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
 import { useVisitor } from '../../state/visitor'
 import classes from '../notifications/SettingRow.module.css'
@@ -18,12 +18,17 @@ export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Prom
   const { name, administrator, locked } = user
   const updateUser = (change: { administrator?: boolean; locked?: boolean }) =>
     run(() => rpc(People.method.put, { name, administrator, locked, ...change }))
+  const resetSecondFactor = () => {
+    if (window.confirm(t('secondFactor.confirmReset', { name })))
+      run(() => rpc(SecondFactor.method.reset, { name }).then(() => rpc(People.method.list, {})))
+  }
   return (
     <li className={classes.line} data-off={locked || undefined} style={{ alignItems: 'flex-start' }}>
       <div className={classes.text}>
         <div className="row wrap">
           <span className="name">{name}</span>
           {administrator && <span className="quiet">{t('users.administrator')}</span>}
+          {user.secondFactor && <span className="quiet">{t('secondFactor.title')}</span>}
           {locked && <Health condition="stopped">{t('users.locked')}</Health>}
           {user.invited && !user.seen && <Health condition="alone">{t('users.invited')}</Health>}
           {user.seen && <span className="quiet small">{t('account.seen', { time: time(user.seen) })}</span>}
@@ -51,6 +56,9 @@ export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Prom
           </Menu.Item>
           {!isSelf && (
             <>
+              {user.secondFactor && (
+                <Menu.Item onClick={resetSecondFactor}>{t('secondFactor.reset')}</Menu.Item>
+              )}
               <Menu.Item onClick={() => updateUser({ locked: !locked })}>
                 {t(locked ? 'users.unlock' : 'users.lock')}
               </Menu.Item>
