@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+import time
 
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
+from hasys.manager.auth import totp
 from hasys.manager.v1.manager_pb2 import Refusal
 from tests.e2e.browser.accessibility import AXE_SCRIPT
 from tests.e2e.browser.logins import admin_link, issuer, new_page
@@ -116,6 +118,51 @@ def test_login_and_logout_apply_to_all_tabs_and_each_tab_keeps_its_page(browser:
     expect(tabs[1].get_by_role("heading", name="kim")).to_be_visible()
     tabs[1].get_by_role("button", name="한국어").click()
     expect(tabs[0].get_by_role("heading", name="종합 모니터링")).to_be_visible()
+
+
+@proves("F1")
+def test_required_second_factor_is_set_up_and_asked_for_at_login(browser: Browser, admin_link: str) -> None:
+    expect.set_options(timeout=20_000)
+    page = new_page(browser, admin_link)
+    page.on("dialog", lambda question: question.accept())
+    page.get_by_label("Username").fill("kim")
+    choose_password(page)
+    page.get_by_role("link", name="Users").click()
+    page.get_by_role("radio", name="Administrators of the web manager").click()
+    page.get_by_role("button", name="Set up authenticator app").click()
+    key = page.locator("a[href^='otpauth:']").inner_text().replace(" ", "")
+    page.get_by_label("Authentication code").fill(totp.generate_code(key, totp.time_step(time.time()) + 1))
+    page.get_by_role("button", name="Turn on").click()
+    recovery_code = page.get_by_role("list", name="Recovery codes").get_by_role("listitem").first.inner_text()
+    page.get_by_role("button", name="I have saved them").click()
+    page.get_by_role("button", name="Account menu for kim").click()
+    page.get_by_role("menuitem", name="Log out").click()
+    log_in(page)
+    page.get_by_label("Authentication code").fill(recovery_code)
+    page.keyboard.press("Enter")
+    expect(page.get_by_text("kim " + english("audit.recovery_code_used"))).to_be_visible()
+
+
+@pytest.mark.deep
+def test_oidc_user_confirms_at_the_provider_in_a_separate_window(browser: Browser, admin_link: str) -> None:
+    expect.set_options(timeout=20_000)
+    admin = new_page(browser, admin_link)
+    admin.get_by_label("Username").fill("kim")
+    choose_password(admin)
+    expect(admin.get_by_role("heading", name="Overview")).to_be_visible()
+    page = new_page(browser, admin_link.partition("/enter")[0])
+    page.get_by_role("button", name="Log in with Plant").click()
+    page.get_by_role("button", name="1", exact=True).click()
+    require_confirmation_once(page, "Own/Set")
+    expect(page.get_by_role("heading", name="Overview")).to_be_visible()
+    page.goto(admin_link.partition("/enter")[0] + "/account")
+    page.get_by_role("combobox", name="Time zone").fill("Seoul")
+    page.get_by_role("option", name="Asia/Seoul").click()
+    with page.context.expect_page() as popup:
+        page.get_by_role("dialog").get_by_role("button", name="Confirm").click()
+    with page.expect_response(lambda response: response.url.endswith("Own/Set") and response.ok):
+        popup.value.get_by_role("button", name="1", exact=True).click(no_wait_after=True)
+    expect(page.get_by_role("dialog")).to_be_hidden()
 
 
 @pytest.mark.deep

@@ -9,8 +9,12 @@ import pytest
 import sqlalchemy as sa
 from alembic import command
 from alembic.config import Config
+from argon2 import PasswordHasher
 
+from hasys.manager.auth.accounts import AccountStore, User, hash_token
+from hasys.manager.auth.sessions import Session, SessionStore
 from hasys.manager.database import Database
+from hasys.manager.database.tables import USERS
 from hasys.manager.history.event_store import ALL_TIME, EventStore
 from hasys.manager.notifications.state import EventCursor
 from hasys.manager.v1 import manager_pb2 as pb
@@ -18,6 +22,33 @@ from tests.support.manager.event_builders import event
 from tests.support.manager.notifications.harness import NotificationHarness, mail_contact
 
 pytestmark = pytest.mark.anyio
+
+
+@pytest.mark.parametrize("revision", ["0006", "0009"])
+async def test_users_and_their_sessions_survive_the_migration(tmp_path: Path, revision: str) -> None:
+    url = f"sqlite:///{tmp_path / 'manager.db'}"
+    engine, settings = sa.create_engine(url), Config()
+    settings.set_main_option("script_location", "hasys.manager.database:migrations")
+    settings.set_main_option("path_separator", "os")
+    user = {"name": "kim", "password": PasswordHasher(1, 8, 1).hash("12345678"), "administrator": True, "theme": "dark"}
+    with engine.begin() as connection:
+        settings.attributes["connection"] = connection
+        command.upgrade(settings, revision)
+        connection.execute(sa.insert(USERS).values(user))
+        connection.execute(
+            sa.text("INSERT INTO sessions (digest, name, created, seen, address, browser, ends) "
+                    "VALUES (:digest, 'kim', 1, 2, 'here', 'Firefox', 9000)"),
+            {"digest": hash_token("cookie")},
+        )  # fmt: skip
+    engine.dispose()
+    database = Database(url)
+    accounts, sessions = AccountStore(database, float, float), SessionStore(database, float, float)
+    await sessions.load()
+    kim, session = await accounts.login("kim", "12345678", "here"), await sessions.authenticate("cookie")
+    database.close()
+    assert kim == User("kim", administrator=True, theme="dark")
+    assert session == Session(hash_token("cookie"), "kim", 1, 2, "here", "Firefox", 9000, oidc=False)
+    assert not sessions.is_recently_authenticated(session)
 
 
 async def test_lifecycle_events_are_found_after_migration(tmp_path: Path) -> None:

@@ -2,31 +2,22 @@
 
 from __future__ import annotations
 
-import json
-import time
-from dataclasses import dataclass, field
-from http.cookies import SimpleCookie
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from hasys.manager.auth.accounts import User
 from hasys.manager.auth.login_throttle import FREE_ATTEMPTS
 from hasys.manager.cluster_api_proxy import Gateway
-from hasys.manager.data_directory import DataDirectory
-from hasys.manager.database import Database
-from hasys.manager.notifications.contacts import SecretCipher
-from hasys.manager.routes import CSRF_HEADER, SESSION_COOKIE, Routes
-from hasys.manager.server import Manager, ManagerSettings
+from hasys.manager.server import Manager
+from tests.support.manager.http_api import PACKAGE, PASSWORD, Browser, app, manager
 from tests.support.messages import english, has_message
 
+__all__ = ["app", "manager"]
 pytestmark = pytest.mark.anyio
-PASSWORD = "horse battery"
-PACKAGE = "hasys.manager.v1"
 PUBLIC_METHODS = {"Door": ("Look", "Login", "Enter", "SignOn", "Signed", "Logout"), "Notifiers": ("Sync",)}
 USER_METHODS = {
     "Own": ("Confirm", "ChangePassword", "Set", "ListSessions", "EndSession"),
+    "SecondFactor": ("Get", "Begin", "Enable", "Disable", "ReplaceRecoveryCodes"),
     "Clusters": ("List",),
     "Figures": ("Course", "Export"),
     "Acknowledgements": ("Put", "Delete"),
@@ -38,74 +29,19 @@ USER_METHODS = {
 ADMIN_METHODS = {
     "People": ("List", "Put", "Delete", "Invite", "Log"),
     "Clusters": ("Add", "Remove"),
+    "SecondFactor": ("Reset", "SetPolicy"),
     "Past": ("Keep",),
     "Notifications": ("Get", "PutContact", "DeleteContact", "Test", "PutRule", "DeleteRule", "Deliveries"),
 }
-SENSITIVE_METHODS = {"People": ("Put", "Delete", "Invite"), "Clusters": ("Add", "Remove")}
+SENSITIVE_METHODS = {
+    "People": ("Put", "Delete", "Invite"),
+    "Clusters": ("Add", "Remove"),
+    "SecondFactor": ("Begin", "Disable", "ReplaceRecoveryCodes", "Reset", "SetPolicy"),
+}
 
 
 def method_paths(services: dict[str, tuple[str, ...]]) -> set[str]:
     return {f"{PACKAGE}.{service}/{method}" for service, methods in services.items() for method in methods}
-
-
-@dataclass
-class Browser:
-    """An ASGI client that sends a browser's headers and remembers the session cookie and the CSRF token."""
-
-    app: Any
-    cookie: str = ""
-    token: str = ""
-    headers: dict[str, str] = field(default_factory=dict)
-
-    async def call(self, path: str, **request: Any) -> tuple[int, dict[str, Any]]:
-        """Call an RPC and return the HTTP status and the decoded response."""
-        headers = {"Host": "hasys", "Content-Type": "application/json", CSRF_HEADER: self.token, **self.headers}
-        if self.cookie:
-            headers["Cookie"] = f"{SESSION_COOKIE}={self.cookie}"
-        messages: list[Any] = []
-        body = iter([{"type": "http.request", "body": json.dumps(request).encode()}, {"type": "http.disconnect"}])
-        scope = {
-            "type": "http", "method": "POST", "path": f"/api/{path}", "query_string": b"", "root_path": "",
-            "headers": [(name.lower().encode(), value.encode()) for name, value in headers.items()],
-            "client": ("192.0.2.1", 1), "server": ("hasys", 443), "scheme": "https",
-        }  # fmt: skip
-
-        async def receive() -> Any:
-            return next(body)
-
-        async def send(message: Any) -> None:
-            messages.append(message)
-
-        await self.app(scope, receive, send)
-        for name, value in messages[0]["headers"]:
-            if name == b"set-cookie":
-                self.cookie = SimpleCookie(value.decode())[SESSION_COOKIE].value
-        response = json.loads(b"".join(chunk.get("body", b"") for chunk in messages[1:]) or b"{}")
-        self.token = response.get("token", self.token)
-        return messages[0]["status"], response
-
-    async def login(self, name: str) -> None:
-        status, response = await self.call(f"{PACKAGE}.Door/Login", name=name, password=PASSWORD)
-        assert status == 200, response
-
-
-@pytest.fixture
-async def manager(database: Database, tmp_path: Path) -> Manager:
-    """Return a manager with the administrator ``kim`` and the ordinary user ``lee``."""
-    data_directory = DataDirectory(tmp_path / "home")
-    data_directory.create()
-    result = Manager(ManagerSettings(data_directory), database, SecretCipher(tmp_path / "key"), {})
-    await result.accounts.redeem_link(await result.accounts.create_bootstrap_link(), "kim", PASSWORD)
-    await result.accounts.put(User("lee"))
-    await result.accounts.redeem_link(await result.accounts.invite("lee"), "lee", PASSWORD)
-    return result
-
-
-@pytest.fixture
-def app(manager: Manager, tmp_path: Path) -> Any:
-    return Routes(
-        manager.accounts, manager.sessions, manager.clusters, manager.methods, time.time, tmp_path
-    ).create_app()
 
 
 async def test_each_rpc_requires_its_access_level(manager: Manager, app: Any) -> None:

@@ -17,13 +17,15 @@ import pytest
 import requests
 
 from hasys.api.schema.errors import Denied
-from hasys.manager.auth.accounts import AccountStore, User
+from hasys.manager.auth.accounts import AccountStore, SecondFactorPolicy, User
+from hasys.manager.auth.second_factors import SecondFactorStore
 from hasys.manager.auth.sessions import SSO_MAX_AGE_SECONDS, NotAuthenticated, SessionStore
 from hasys.manager.auth.sso import ExternalIdentity, SingleSignOn
 from hasys.manager.auth.sso.oidc import LOGIN_TIMEOUT_SECONDS
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
+from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.login import Door
 from hasys.manager.services.users import People
@@ -76,26 +78,58 @@ def accounts(database: Database, clock: FakeClock) -> AccountStore:
 
 
 @pytest.fixture
-def login_service(database: Database, accounts: AccountStore, sso_file: Path, clock: FakeClock) -> Door:
-    return Door(accounts, SessionStore(database, clock, clock), SingleSignOn(sso_file, clock))
+def sessions(database: Database, clock: FakeClock) -> SessionStore:
+    return SessionStore(database, clock, clock)
+
+
+@pytest.fixture
+def login_service(
+    database: Database, accounts: AccountStore, sessions: SessionStore, sso_file: Path, clock: FakeClock
+) -> Door:
+    factors = SecondFactorStore(database, SecretCipher(sso_file.with_name("key")), clock, clock)
+    return Door(accounts, sessions, factors, SingleSignOn(sso_file, clock))
 
 
 def _write(path: Path, text: str) -> None:
     path.write_text(text)
 
 
-async def log_in_at_provider(service: Door) -> pb.SignedRequest:
+async def log_in_at_provider(service: Door, *, confirm: bool = False) -> pb.SignedRequest:
     """Log in as ``kim`` at the provider and return the request that the browser sends after the redirect."""
-    started = await service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
+    started = await service.sign_on(pb.SignOnRequest(back=REDIRECT_URL, confirm=confirm), Requester("here"))
+    assert ("prompt=login" in started.url) == confirm
     response = requests.post(started.url, data={"sub": "1"}, allow_redirects=False, timeout=10)  # noqa: ASYNC210
     query = parse_qs(urlsplit(response.headers["Location"]).query)
-    return pb.SignedRequest(state=query["state"][0], kept=started.state, code=query["code"][0])
+    return pb.SignedRequest(state=query["state"][0], kept=started.state, code=query["code"][0], confirm=confirm)
 
 
 async def test_oidc_user_logs_in_with_groups(login_service: Door, accounts: AccountStore) -> None:
     assert (await login_service.look(pb.LookRequest(), Requester("here"))).sign_on == "Plant login"
     assert (await login_service.signed(await log_in_at_provider(login_service), Requester("here"))).name == "kim"
     assert (await accounts.find("kim")).groups == ("operators", "plant 1")
+
+
+async def test_oidc_session_is_recent_only_after_its_user_gave_credentials_to_the_provider(
+    login_service: Door, accounts: AccountStore, sessions: SessionStore, clock: FakeClock,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:  # fmt: skip
+    claims: dict[str, object] = {"auth_time": int(clock.now) - 3600}
+    encode = joserfc.jwt.encode
+    monkeypatch.setattr(joserfc.jwt, "encode", lambda header, sent, *args: encode(header, {**sent, **claims}, *args))
+    await accounts.set_second_factor_policy(SecondFactorPolicy.ALL)
+    visitor = await login_service.signed(await log_in_at_provider(login_service), Requester("here"))
+    assert (visitor.oidc, visitor.must_set_up_second_factor) == (True, False)
+    (session,) = sessions.list_for_user("kim")
+    kim = Requester("here", user=await accounts.find("kim"), session=session)
+    with pytest.raises(Denied, match=pattern("sso.confirmation_not_recent")):
+        await login_service.signed(await log_in_at_provider(login_service, confirm=True), kim)
+    claims.update(auth_time=int(clock.now), preferred_username="lee")
+    with pytest.raises(Denied, match=pattern("sso.confirmed_other_user")):
+        await login_service.signed(await log_in_at_provider(login_service, confirm=True), kim)
+    assert not sessions.is_recently_authenticated(session)
+    del claims["preferred_username"]
+    await login_service.signed(await log_in_at_provider(login_service, confirm=True), kim)
+    assert sessions.is_recently_authenticated(session)
 
 
 async def test_oidc_callback_is_bound_to_browser_and_works_once(login_service: Door) -> None:
@@ -140,15 +174,10 @@ async def test_id_token_with_wrong_audience_expiry_or_nonce_is_refused(
     ids=["too many groups", "group IDs"],
 )
 async def test_administrators_are_warned_when_group_claim_is_unusable(
-    database: Database, accounts: AccountStore, sso_file: Path, clock: FakeClock, monkeypatch: pytest.MonkeyPatch,
-    claims: dict[str, object], warning: str,
+    login_service: Door, accounts: AccountStore, sessions: SessionStore, sso_file: Path, clock: FakeClock,
+    monkeypatch: pytest.MonkeyPatch, claims: dict[str, object], warning: str,
 ) -> None:  # fmt: skip
-    sessions, sign_on, requester = (
-        SessionStore(database, clock, clock),
-        SingleSignOn(sso_file, clock),
-        Requester("here"),
-    )
-    service = Door(accounts, sessions, sign_on)
+    service, sign_on, requester = login_service, login_service._sign_on, Requester("here")
     callback = await log_in_at_provider(service)
     encode = joserfc.jwt.encode
     monkeypatch.setattr(joserfc.jwt, "encode", lambda header, sent, *args: encode(header, {**sent, **claims}, *args))
