@@ -49,7 +49,9 @@ def render_page(notice: str) -> str:
         f"{_link(manager_pb2.Refusal.DESCRIPTOR)} with an HTTP status of 400 or higher. A call that concerns a group also",
         "requires a role in that group.",
         "",
-        *_render_services(manager_pb2.DESCRIPTOR, comments, lambda service, rpc: _level(manager_levels[service], rpc)),
+        *_render_services(
+            manager_pb2.DESCRIPTOR, comments, lambda service, rpc: _level(manager_levels[service.lower()], rpc)
+        ),
         "## Messages and enums",
         "",
     ]
@@ -96,12 +98,13 @@ def _cluster_permission(service: str, rpc: str) -> str:
 def _read_manager_access_levels() -> dict[str, dict[str, AccessLevel]]:
     """Return the access levels of each manager service by handler name. The empty name has the service's default.
 
-    The manager builds its method table from running services, so this function reads the source of that table.
+    The service names are in lower case. The manager builds its method table from running services, so this function
+    reads the source of that table.
     """
     levels = {}
     for call in ast.walk(ast.parse((ROOT / "hasys/manager/server.py").read_text("utf-8"))):
         if isinstance(call, ast.Call) and ast.unparse(call.func) == "service_methods":
-            service = ast.unparse(call.args[0]).partition("(")[0].rpartition(".")[2].strip("_").capitalize()
+            service = ast.unparse(call.args[0]).partition("(")[0].rpartition(".")[2].strip("_").lower()
             values = {"": call.args[1], **{keyword.arg or "": keyword.value for keyword in call.keywords}}
             levels[service] = {name: AccessLevel[ast.unparse(v).rpartition(".")[2]] for name, v in values.items()}
     return levels

@@ -120,6 +120,7 @@ def test_login_and_logout_apply_to_all_tabs_and_each_tab_keeps_its_page(browser:
     expect(tabs[0].get_by_role("heading", name="종합 모니터링")).to_be_visible()
 
 
+@pytest.mark.deep
 @proves("F1")
 def test_required_second_factor_is_set_up_and_asked_for_at_login(browser: Browser, admin_link: str) -> None:
     expect.set_options(timeout=20_000)
