@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from email.headerregistry import Address
 from email.utils import getaddresses
 from pathlib import Path
@@ -126,11 +126,7 @@ def check_contact(contact: pb.Contact) -> None:
         parse_time_of_day(contact.daily)
     if contact.page:
         http_request.check_url(contact.page)
-    if contact.authority:
-        try:
-            create_tls_context(contact.authority)
-        except SendError as error:
-            raise Refused(str(error)) from None
+    _check_authority(contact.authority)
     match contact.WhichOneof("way"):
         case "mail":
             _check_mail(contact.mail)
@@ -157,7 +153,28 @@ def check_contact(contact: pb.Contact) -> None:
             )
 
 
-def _check_mail(mail: pb.Mail) -> None:
+def _check_authority(pem: str) -> None:
+    if pem:
+        try:
+            create_tls_context(pem)
+        except SendError as error:
+            raise Refused(str(error)) from None
+
+
+def check_mail_server(server: pb.Contact) -> None:
+    """Validate the settings of a contact that describe its mail server. Raises ``Refused``."""
+    _check_authority(server.authority)
+    _check_mail_server(server.mail)
+
+
+def use_mail_server(contact: pb.Contact, server: pb.Contact) -> None:
+    """Copy the shared mail server into a contact. Senders, including older notifiers, then need only the contact."""
+    recipients = list(contact.mail.recipients)
+    contact.mail.CopyFrom(server.mail)
+    contact.mail.recipients[:], contact.mail.shared, contact.authority = recipients, True, server.authority
+
+
+def _check_mail_server(mail: pb.Mail) -> None:
     _check_server(mail.server, mail.port)
     if mail.security not in ("starttls", "tls", "none"):
         raise Refused(msg("contact.security_invalid", "security: must be starttls, tls or none"))
@@ -165,11 +182,20 @@ def _check_mail(mail: pb.Mail) -> None:
         raise Refused(
             msg("contact.password_without_tls", "security: the password would be sent unencrypted; use starttls or tls")
         )
+    _check_addresses("sender", [mail.sender])
+
+
+def _check_mail(mail: pb.Mail) -> None:
     if not 1 <= len(mail.recipients) <= _MAX_RECIPIENTS:
         raise Refused(
             msg("contact.recipient_count", "recipients: specify 1 to {limit} addresses", limit=_MAX_RECIPIENTS)
         )
-    for field, text in (("sender", mail.sender), *(("recipients", secret) for secret in mail.recipients)):
+    _check_addresses("recipients", mail.recipients)
+    _check_mail_server(mail)
+
+
+def _check_addresses(field: str, addresses: Iterable[str]) -> None:
+    for text in addresses:
         if not _is_mail_address(text):
             raise Refused(
                 msg(

@@ -10,10 +10,13 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
-from hasys.manager.notifications.incidents import severity_rank
+from hasys.manager.notifications import manager_event_reasons
+from hasys.manager.notifications.incidents import RESOLVES, severity_rank
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model import business_groups
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.event_catalog import Severity
 
 DAYS_PER_WEEK = 7
 
@@ -24,10 +27,36 @@ def rule_matches(rule: pb.Rule, incident: pb.Incident) -> bool:
         return False
     if rule.clusters and incident.cluster not in rule.clusters:
         return False
-    if not rule.groups and not rule.labels:
+    return _is_in_scope(rule, incident) and (not rule.ignored_reasons or _has_wanted_event(rule, incident))
+
+
+def _is_in_scope(rule: pb.Rule, incident: pb.Incident) -> bool:
+    if not (rule.groups or rule.labels or rule.business_groups or rule.nodes):
+        return True
+    if incident.node in rule.nodes or any(event.node in rule.nodes for event in incident.events):
+        return True
+    if business_groups.is_selected(incident.labels.get(business_groups.LABEL, ""), ",".join(rule.business_groups)):
         return True
     labels = {f"{key}={value}" for key, value in incident.labels.items()}
     return bool(incident.group) and (incident.group in rule.groups or not labels.isdisjoint(rule.labels))
+
+
+def _has_wanted_event(rule: pb.Rule, incident: pb.Incident) -> bool:
+    """Return whether the incident would also be sent without the ignored events and the events that resolve them."""
+    ignored = set(rule.ignored_reasons)
+    ignored_here = ignored.intersection(event.reason for event in incident.events)
+    for event in incident.events:
+        if event.reason in ignored:
+            continue
+        if event.type != Severity.NORMAL and severity_rank(event.type) >= severity_rank(rule.grade):
+            return True
+        resolved = set(RESOLVES.get(event.reason, ()))
+        if resolved and (resolved <= ignored or resolved & ignored_here):
+            continue
+        ends_problem = event.reason in manager_event_reasons.RESOLVES or (bool(resolved) and incident.over)
+        if ends_problem or rule.grade == Severity.NORMAL:
+            return True
+    return False
 
 
 def select_contacts(rules: Iterable[pb.Rule], incident: pb.Incident) -> set[str]:
@@ -116,6 +145,8 @@ def check_rule(rule: pb.Rule) -> None:
                 "notification_rule.label_invalid", "labels: {text!r} must have the form KEY=VALUE", text=invalid[0][:64]
             )
         )
+    if "" in rule.nodes:
+        raise Refused(msg("notification_rule.node_empty", "nodes: a name must not be empty"))
     if rule.HasField("hours"):
         check_time_zone(rule.hours.time_zone)
         begin, end = parse_time_of_day(rule.hours.begin or "00:00"), parse_time_of_day(rule.hours.end or "24:00")

@@ -11,8 +11,8 @@ import sqlalchemy as sa
 
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.manager.database import Database
-from hasys.manager.database.tables import CONTACTS, DELIVERIES, EVENT_CURSORS, OPEN_INCIDENTS, RULES, SILENCES
-from hasys.manager.notifications.contacts import SecretCipher, without_secrets
+from hasys.manager.database.tables import CONTACTS, DELIVERIES, EVENT_CURSORS, OPEN_INCIDENTS, RULES, SETTINGS, SILENCES
+from hasys.manager.notifications.contacts import SecretCipher, use_mail_server, without_secrets
 from hasys.manager.notifications.incidents import IncidentAggregator, event_subject
 from hasys.manager.notifications.message_format import MessageFormatter
 from hasys.manager.notifications.outbox import WAITING, Outbox, OutboxEntry
@@ -27,6 +27,7 @@ _NO_EVENT_YET = 2**62
 """The cursor of a newly added cluster. Its first event is recognized as new by its time alone."""
 _LOOKBACK_SECONDS = 60.0
 """Events from this long before a cluster was added still cause notifications."""
+_MAIL_SERVER_SETTING = "notifications.mail_server"
 
 
 _AGGREGATOR_FIELDS = tuple(field.name for field in fields(IncidentAggregator) if field.name != "incident")
@@ -63,6 +64,8 @@ class NotificationState:
         self.contacts: dict[str, pb.Contact] = {}
         self.last_daily: dict[str, str] = {}
         """The date of each contact's last daily report, in the contact's time zone."""
+        self.mail_server: pb.Contact | None = None
+        """The mail server that contacts can share, in the form of a contact without recipients."""
         self.rules: dict[str, pb.Rule] = {}
         self.silences: dict[str, pb.SilenceEntry] = {}
         self.cursors: dict[str, EventCursor] = {}
@@ -71,16 +74,20 @@ class NotificationState:
 
     async def load(self) -> None:
         """Load the state that the previous run left behind, even if that run crashed."""
-        tables = (CONTACTS, RULES, SILENCES, EVENT_CURSORS, OPEN_INCIDENTS, DELIVERIES)
+        tables = (CONTACTS, RULES, SILENCES, EVENT_CURSORS, OPEN_INCIDENTS, DELIVERIES, SETTINGS)
 
         def read(connection: sa.Connection) -> list[list[Mapping[str, object]]]:
-            filters = {DELIVERIES: DELIVERIES.c.state == WAITING}
+            filters = {DELIVERIES: DELIVERIES.c.state == WAITING, SETTINGS: SETTINGS.c.name == _MAIL_SERVER_SETTING}
             return [
                 [row._mapping for row in connection.execute(sa.select(table).where(filters.get(table, sa.true())))]  # type: ignore[misc]
                 for table in tables
             ]
 
-        contacts, rules, silences, cursors, incidents, deliveries = await self._database.transact(read)
+        contacts, rules, silences, cursors, incidents, deliveries, mail_servers = await self._database.transact(read)
+        for row in mail_servers:
+            stored = json.loads(str(row["value"]))
+            self.mail_server = pb.Contact.FromString(bytes.fromhex(stored["body"]))
+            self._vault.decrypt_secrets(self.mail_server, stored["secrets"])
         for row in contacts:
             contact = pb.Contact.FromString(_as_bytes(row["body"]))
             self._vault.decrypt_secrets(contact, str(row["secrets"]))
@@ -128,6 +135,24 @@ class NotificationState:
                 self.put_rule(rule)
             else:
                 self.delete_rule(rule.id)
+
+    def put_mail_server(self, server: pb.Contact) -> None:
+        """Set the shared mail server, and update the contacts that use it."""
+        self.mail_server = server
+        body, encrypted = without_secrets(server).SerializeToString().hex(), self._vault.encrypt_secrets(server)
+        self._writer.put(SETTINGS, name=_MAIL_SERVER_SETTING, value=json.dumps({"body": body, "secrets": encrypted}))
+        for contact in self.contacts_of_mail_server():
+            updated = pb.Contact()  # Another thread may be sending with the old settings.
+            updated.CopyFrom(contact)
+            use_mail_server(updated, server)
+            self.put_contact(updated)
+
+    def delete_mail_server(self) -> None:
+        self.mail_server = None
+        self._writer.delete(SETTINGS, _MAIL_SERVER_SETTING)
+
+    def contacts_of_mail_server(self) -> list[pb.Contact]:
+        return [contact for contact in self.contacts.values() if contact.mail.shared]
 
     def put_rule(self, rule: pb.Rule) -> None:
         self.rules[rule.id] = rule

@@ -10,7 +10,13 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.live_updates import GroupFilter
-from hasys.manager.notifications.contacts import check_contact, keep_unchanged_secrets, without_secrets
+from hasys.manager.notifications.contacts import (
+    check_contact,
+    check_mail_server,
+    keep_unchanged_secrets,
+    use_mail_server,
+    without_secrets,
+)
 from hasys.manager.notifications.dispatcher import Dispatcher, daily_report_date
 from hasys.manager.notifications.outbox import MACHINE_CHANNELS
 from hasys.manager.notifications.rules import check_rule as check_rule
@@ -20,7 +26,7 @@ from hasys.manager.notifications.state import new_id
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes, msg
-from hasys.model.errors import NotFound, Refused
+from hasys.model.errors import Conflict, NotFound, Refused
 from hasys.model.event_catalog import Severity
 
 _Entry = TypeVar("_Entry")
@@ -62,6 +68,8 @@ class Notifications:
         for contact in sorted(self._store.contacts.values(), key=lambda contact: contact.name):
             settings.contacts.append(without_secrets(contact))
             set_prose(settings.contacts[-1], trouble=self._dispatcher.contact_errors.get(contact.id, ""))
+        if (server := self._store.mail_server) is not None:
+            settings.mail_server.CopyFrom(pb.MailServer(mail=without_secrets(server).mail, authority=server.authority))
         return settings
 
     # ------------------------------------------------------------ contacts
@@ -117,9 +125,44 @@ class Notifications:
         contact = pb.Contact()
         contact.CopyFrom(request)
         set_prose(contact, trouble="")
-        keep_unchanged_secrets(contact, _get_entry(self._store.contacts, contact.id) if contact.id else None)
+        # The form of the mail server tests its values as a contact without an ID.
+        stored = _get_entry(self._store.contacts, contact.id) if contact.id else self._store.mail_server
+        if not contact.mail.shared:
+            keep_unchanged_secrets(contact, stored)
+        elif self._store.mail_server is not None:
+            use_mail_server(contact, self._store.mail_server)
+        else:
+            raise Refused(msg("contact.no_mail_server", "no shared mail server is set; set one first"))
         await run_in_thread(lambda: check_contact(contact))  # the first use of Apprise takes a second
         return contact
+
+    # ------------------------------------------------------------ the shared mail server
+    async def put_mail_server(self, request: pb.MailServer, requester: Requester) -> pb.NotificationSettings:
+        server = pb.Contact(mail=request.mail, authority=request.authority)
+        server.mail.ClearField("recipients")
+        server.mail.ClearField("shared")
+        keep_unchanged_secrets(server, self._store.mail_server)
+        await run_in_thread(lambda: check_mail_server(server))
+        self._store.put_mail_server(server)
+        for contact in self._store.contacts_of_mail_server():
+            self._dispatcher.on_contact_changed(contact.id)
+        return await self._commit(
+            msg("audit.mail_server_set", "set the mail server {server}", server=server.mail.server), requester
+        )
+
+    async def delete_mail_server(
+        self, request: pb.DeleteMailServerRequest, requester: Requester
+    ) -> pb.NotificationSettings:
+        if names := sorted(contact.name for contact in self._store.contacts_of_mail_server()):
+            raise Conflict(
+                msg(
+                    "contact.mail_server_in_use",
+                    "these contacts use the mail server: {names}; change or delete them first",
+                    names=", ".join(names),
+                )
+            )
+        self._store.delete_mail_server()
+        return await self._commit(msg("audit.mail_server_deleted", "deleted the mail server"), requester)
 
     # ------------------------------------------------------------ rules
     async def put_rule(self, request: pb.Rule, requester: Requester) -> pb.NotificationSettings:

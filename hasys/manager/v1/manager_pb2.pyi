@@ -2989,23 +2989,74 @@ class NotificationSettings(_message.Message):
 
     CONTACTS_FIELD_NUMBER: _builtins.int
     RULES_FIELD_NUMBER: _builtins.int
+    MAIL_SERVER_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def contacts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Contact]: ...
     @_builtins.property
     def rules(self) -> _containers.RepeatedCompositeFieldContainer[Global___Rule]: ...
+    @_builtins.property
+    def mail_server(self) -> Global___MailServer:
+        """Absent if none is set."""
+
     def __init__(
         self,
         *,
         contacts: _abc.Iterable[Global___Contact] | None = ...,
         rules: _abc.Iterable[Global___Rule] | None = ...,
+        mail_server: Global___MailServer | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["mail_server", b"mail_server"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["contacts", b"contacts", "rules", b"rules"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["contacts", b"contacts", "mail_server", b"mail_server", "rules", b"rules"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NotificationSettings: _TypeAlias = NotificationSettings  # noqa: Y015
+
+@_typing.final
+class MailServer(_message.Message):
+    """Configures the mail server that contacts can share."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MAIL_FIELD_NUMBER: _builtins.int
+    AUTHORITY_FIELD_NUMBER: _builtins.int
+    authority: _builtins.str
+    """As in Contact."""
+    @_builtins.property
+    def mail(self) -> Global___Mail:
+        """`recipients` and `shared` are ignored."""
+
+    def __init__(
+        self,
+        *,
+        mail: Global___Mail | None = ...,
+        authority: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["mail", b"mail"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authority", b"authority", "mail", b"mail"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MailServer: _TypeAlias = MailServer  # noqa: Y015
+
+@_typing.final
+class DeleteMailServerRequest(_message.Message):
+    """Requests the deletion of the shared mail server."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeleteMailServerRequest: _TypeAlias = DeleteMailServerRequest  # noqa: Y015
 
 @_typing.final
 class Contact(_message.Message):
@@ -3128,6 +3179,7 @@ class Mail(_message.Message):
     PASSWORD_FIELD_NUMBER: _builtins.int
     SENDER_FIELD_NUMBER: _builtins.int
     RECIPIENTS_FIELD_NUMBER: _builtins.int
+    SHARED_FIELD_NUMBER: _builtins.int
     server: _builtins.str
     port: _builtins.int
     """0 means 587 with starttls, 465 with tls, and 25 with none."""
@@ -3136,6 +3188,8 @@ class Mail(_message.Message):
     user: _builtins.str
     """If empty, the manager does not authenticate."""
     sender: _builtins.str
+    shared: _builtins.bool
+    """The manager fills in all fields except `recipients`, and the contact's `authority`, from the shared mail server."""
     @_builtins.property
     def password(self) -> Global___Secret: ...
     @_builtins.property
@@ -3150,10 +3204,11 @@ class Mail(_message.Message):
         password: Global___Secret | None = ...,
         sender: _builtins.str = ...,
         recipients: _abc.Iterable[_builtins.str] | None = ...,
+        shared: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["password", b"password"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["password", b"password", "port", b"port", "recipients", b"recipients", "security", b"security", "sender", b"sender", "server", b"server", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["password", b"password", "port", b"port", "recipients", b"recipients", "security", b"security", "sender", b"sender", "server", b"server", "shared", b"shared", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3342,6 +3397,9 @@ class Rule(_message.Message):
     LABELS_FIELD_NUMBER: _builtins.int
     HOURS_FIELD_NUMBER: _builtins.int
     OFF_FIELD_NUMBER: _builtins.int
+    BUSINESS_GROUPS_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
+    IGNORED_REASONS_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Empty for a new rule."""
     grade: _builtins.str
@@ -3357,8 +3415,8 @@ class Rule(_message.Message):
 
     @_builtins.property
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Group names. A group matches by either its name or `labels`. If both are empty, all groups match, as do events
-        without a group.
+        """Group names. An event must match one of `groups`, `labels`, `business_groups` and `nodes`. If all four are empty,
+        every event matches.
         """
 
     @_builtins.property
@@ -3368,6 +3426,18 @@ class Rule(_message.Message):
     @_builtins.property
     def hours(self) -> Global___Hours:
         """If absent, at any time. Events outside these hours are sent when the hours next begin."""
+
+    @_builtins.property
+    def business_groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Paths such as "plant 1/line 2". Each includes the business groups below it."""
+
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Node names."""
+
+    @_builtins.property
+    def ignored_reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Events with these reasons, and the events that resolve them, do not match."""
 
     def __init__(
         self,
@@ -3380,10 +3450,13 @@ class Rule(_message.Message):
         labels: _abc.Iterable[_builtins.str] | None = ...,
         hours: Global___Hours | None = ...,
         off: _builtins.bool = ...,
+        business_groups: _abc.Iterable[_builtins.str] | None = ...,
+        nodes: _abc.Iterable[_builtins.str] | None = ...,
+        ignored_reasons: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["hours", b"hours"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["clusters", b"clusters", "contacts", b"contacts", "grade", b"grade", "groups", b"groups", "hours", b"hours", "id", b"id", "labels", b"labels", "off", b"off"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["business_groups", b"business_groups", "clusters", b"clusters", "contacts", b"contacts", "grade", b"grade", "groups", b"groups", "hours", b"hours", "id", b"id", "ignored_reasons", b"ignored_reasons", "labels", b"labels", "nodes", b"nodes", "off", b"off"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -14,6 +14,8 @@ from playwright.sync_api import Browser, Page
 
 from tests.support.oidc import provider
 
+PASSWORD = "horse battery"
+
 
 @pytest.fixture
 def issuer() -> Iterator[str]:
@@ -40,3 +42,9 @@ def new_page(browser: Browser, url: str) -> Page:
     page = browser.new_context(ignore_https_errors=True, locale="en-US").new_page()
     page.goto(url)
     return page
+
+
+def choose_password(page: Page) -> None:
+    page.get_by_label("Confirm password").fill(PASSWORD)
+    page.get_by_label("Password", exact=True).fill(PASSWORD)
+    page.get_by_role("button", name="Set password").click()

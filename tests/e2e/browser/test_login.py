@@ -11,20 +11,13 @@ from playwright.sync_api import Browser, Page, Route, expect
 from hasys.manager.auth import totp
 from hasys.manager.v1.manager_pb2 import Refusal
 from tests.e2e.browser.accessibility import AXE_SCRIPT
-from tests.e2e.browser.logins import admin_link, issuer, new_page
+from tests.e2e.browser.logins import PASSWORD, admin_link, choose_password, issuer, new_page
 from tests.proofs import proves
 from tests.support.messages import english
 
 __all__ = ["admin_link", "issuer"]
 
 pytestmark = [pytest.mark.timeout(120), pytest.mark.filterwarnings("ignore:.*deprecated")]
-PASSWORD = "horse battery"
-
-
-def choose_password(page: Page) -> None:
-    page.get_by_label("Confirm password").fill(PASSWORD)
-    page.get_by_label("Password", exact=True).fill(PASSWORD)
-    page.get_by_role("button", name="Set password").click()
 
 
 @proves("F1")

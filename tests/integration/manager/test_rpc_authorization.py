@@ -31,7 +31,17 @@ ADMIN_METHODS = {
     "Clusters": ("Add", "Remove"),
     "SecondFactor": ("Reset", "SetPolicy"),
     "Past": ("Keep",),
-    "Notifications": ("Get", "PutContact", "DeleteContact", "Test", "PutRule", "DeleteRule", "Deliveries"),
+    "Notifications": (
+        "Get",
+        "PutContact",
+        "DeleteContact",
+        "Test",
+        "PutRule",
+        "DeleteRule",
+        "Deliveries",
+        "PutMailServer",
+        "DeleteMailServer",
+    ),
 }
 SENSITIVE_METHODS = {
     "People": ("Put", "Delete", "Invite"),

@@ -6,6 +6,7 @@ import { useI18n } from '../i18n/format'
 import { useVisitor } from '../state/visitor'
 import { Contacts } from './notifications/Contacts'
 import { Deliveries } from './notifications/Deliveries'
+import { MailServerPanel } from './notifications/MailServerPanel'
 import { Rules } from './notifications/Rules'
 import { Silences } from './notifications/Silences'
 import { SETTINGS_KEY } from './notifications/useSave'
@@ -28,7 +29,6 @@ export default function Notifications() {
 }
 
 function NotificationSettings() {
-  const { t } = useI18n()
   const { data, error } = useQuery({
     queryKey: SETTINGS_KEY,
     queryFn: () => rpc(NotificationsService.method.get, {}),
@@ -37,8 +37,8 @@ function NotificationSettings() {
   if (!data) return error ? <Alert color="red">{error.message}</Alert> : <Loader m="auto" />
   return (
     <>
-      {data.contacts.length === 0 && <Alert color="yellow">{t('notifications.noContacts')}</Alert>}
-      <Contacts contacts={data.contacts} />
+      <Contacts contacts={data.contacts} mailServer={data.mailServer} />
+      {data.mailServer && <MailServerPanel server={data.mailServer} contacts={data.contacts} />}
       <Rules rules={data.rules} contacts={data.contacts} />
       <Silences />
       <Deliveries />

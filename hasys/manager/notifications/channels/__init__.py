@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 from collections.abc import Callable
 
@@ -40,6 +41,14 @@ def send(contact: pb.Contact, message: Message) -> str:
         ) from None
     except TimeoutError:
         raise SendError(msg("delivery.timed_out", "the server did not respond in time")) from None
+    except ConnectionRefusedError:
+        raise SendError(
+            msg("delivery.connection_refused", "the server refused the connection; check the host and the port")
+        ) from None
+    except socket.gaierror:
+        raise SendError(
+            msg("delivery.host_unknown", "cannot resolve the name of the server; check its spelling and the DNS")
+        ) from None
     except OSError as error:
         raise SendError(error.strerror or str(error) or type(error).__name__) from None
     except ValueError as error:  # the channel cannot encode an address

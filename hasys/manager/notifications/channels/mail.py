@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import smtplib
 import socket
+import ssl
 from datetime import UTC, datetime
 from email.headerregistry import Address
 from email.message import EmailMessage
@@ -23,6 +24,8 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 
 DEFAULT_PORTS = {"starttls": 587, "tls": 465, "none": 25}
+_PLAIN_TEXT_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
+"""The errors of different OpenSSL versions for a server that answers the TLS handshake in plain text."""
 
 
 class _RecordingSmtp(smtplib.SMTP):
@@ -66,7 +69,7 @@ def send(contact: pb.Contact, message: Message) -> str:
             server = _RecordingSmtp(channel.server, port, local_host, timeout=TIMEOUT_SECONDS)
         with server:
             if channel.security == "starttls":
-                server.starttls(context=context)
+                _start_tls(server, context)
             if channel.user:
                 _login(server, channel.user, channel.password.value)
             refused = server.send_message(build_email(contact, message), to_addrs=recipients)
@@ -74,12 +77,37 @@ def send(contact: pb.Contact, message: Message) -> str:
         raise SendError("; ".join(_format_rejections(error.recipients))) from None
     except smtplib.SMTPResponseException as error:
         raise SendError(f"{error.smtp_code} {format_response(error.smtp_error)}") from None
+    except ssl.SSLError as error:
+        if channel.security != "tls" or error.reason not in _PLAIN_TEXT_REASONS:
+            raise
+        raise SendError(
+            msg("delivery.no_implicit_tls", "port {port} does not start with TLS; choose STARTTLS", port=port)
+        ) from None
     except smtplib.SMTPException as error:
+        if isinstance(error.__context__, TimeoutError):
+            raise SendError(
+                msg(
+                    "delivery.mail_server_silent",
+                    "the mail server did not respond in time; check the port, and choose TLS if it is 465",
+                )
+            ) from None
         raise SendError(format_response(str(error))) from None
     response = "; ".join((format_response(server.data_response), *_format_rejections(refused)))
     if deferred := {address for address, (code, _) in refused.items() if 400 <= code < 500}:
         raise PartialSendError(response, message.finished_recipients | (set(recipients) - deferred))
     return response
+
+
+def _start_tls(server: smtplib.SMTP, context: ssl.SSLContext | None) -> None:
+    try:
+        server.starttls(context=context)
+    except smtplib.SMTPNotSupportedError:
+        raise SendError(
+            msg(
+                "delivery.no_starttls",
+                "the mail server does not offer STARTTLS on this port; use another port, or choose no encryption",
+            )
+        ) from None
 
 
 def _login(server: smtplib.SMTP, user: str, password: str) -> None:
@@ -96,10 +124,14 @@ def _login(server: smtplib.SMTP, user: str, password: str) -> None:
 
 def build_email(contact: pb.Contact, message: Message) -> EmailMessage:
     """Build a plain-text mail. Its content cannot be interpreted as HTML, and every phone can display it."""
-    mail = EmailMessage(policy=SMTP)
+    mail = EmailMessage(policy=SMTP.clone(refold_source="none"))
     mail["From"] = _parse_addresses([contact.mail.sender])
     mail["To"] = _parse_addresses(contact.mail.recipients)
-    mail["Subject"] = message.subject
+    if message.subject.isascii() and message.subject.isprintable():
+        # Python would fold a subject of 70 to 77 characters before its first word, which adds a leading space.
+        mail.set_raw("Subject", message.subject)
+    else:
+        mail["Subject"] = message.subject
     mail["Date"] = format_datetime(datetime.fromtimestamp(message.created, UTC))
     mail["Message-ID"] = f"<{message.id}@hasys.invalid>"
     mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies

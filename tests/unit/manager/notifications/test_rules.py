@@ -33,11 +33,38 @@ def _rule(**fields: object) -> pb.Rule:
         (_rule(labels=["hasys.business-group=paint"]), True),
         (_rule(labels=["hasys.business-group=press"]), False),
         (_rule(groups=["db"], labels=["hasys.business-group=paint"]), True),
+        (_rule(nodes=["n1"]), True),
+        (_rule(nodes=["n2"]), False),
     ],
 )
 def test_rule_matches_by_severity_cluster_group_and_label(rule: pb.Rule, matches: bool) -> None:
     failure = incident(event("ResourceFailed"), labels={"hasys.business-group": "paint"})
     assert rule_matches(rule, failure) is matches
+
+
+def test_business_group_includes_the_ones_below_it() -> None:
+    failure = incident(event("ResourceFailed"), labels={"hasys.business-group": "plant 1/line 2, accounting"})
+    paths = ("plant 1", "plant 1/line 2", "accounting", "plant 1/line 3", "plant")
+    assert [rule_matches(_rule(business_groups=[path]), failure) for path in paths] == [True, True, True, False, False]
+
+
+@pytest.mark.parametrize(
+    ("ignored", "reasons", "matches"),
+    [
+        ("MonitorFailed", ["MonitorFailed"], False),
+        ("MonitorFailed", ["MonitorRecovered"], False),
+        ("MonitorFailed", ["MonitorFailed", "FailoverStarted", "GroupRunning"], True),
+        ("MonitorFailed", ["GroupRunning"], True),
+        ("MonitorFailed", ["RedundancyBack"], True),
+        ("FailoverStarted", ["FailoverStarted", "GroupGranted", "GroupRunning"], False),
+    ],
+)
+def test_ignored_event_and_its_end_are_not_sent_but_hide_no_other(
+    ignored: str, reasons: list[str], matches: bool
+) -> None:
+    due = incident(*map(event, reasons))
+    due.grade = "Warning"  # The end of a problem has the severity of that problem.
+    assert rule_matches(_rule(ignored_reasons=[ignored]), due) is matches
 
 
 def test_node_incident_matches_only_rules_without_groups() -> None:

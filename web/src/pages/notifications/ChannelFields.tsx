@@ -1,20 +1,24 @@
-import { create } from '@bufbuild/protobuf'
-import { Anchor, NumberInput, PasswordInput, Select, SimpleGrid, TagsInput, TextInput } from '@mantine/core'
-import { type Contact, type Secret, SecretSchema } from '../../generated/hasys/manager/v1/manager_pb'
+import { Checkbox, NumberInput, Select, SimpleGrid, TagsInput, TextInput } from '@mantine/core'
+import type { Contact, MailServer } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
+import { MailServerFields } from './MailServerFields'
+import { SecretInput } from './SecretInput'
+import { ServiceFields } from './ServiceFields'
 
 interface ChannelFieldsProps {
   channel: Contact['way']
+  mailServer: MailServer | undefined
+  isNew: boolean
   onChange: (channel: Contact['way']) => void
 }
 
 /** Render the fields that are specific to a notification channel. */
-export function ChannelFields({ channel, onChange }: ChannelFieldsProps) {
+export function ChannelFields({ channel, mailServer, isNew, onChange }: ChannelFieldsProps) {
   const { t } = useI18n()
   const update = (changes: object) =>
     onChange({ ...channel, value: { ...channel.value, ...changes } } as Contact['way'])
   const renderServerFields = (port: string) => {
-    if (channel.case !== 'mail' && channel.case !== 'syslog' && channel.case !== 'trap') return null
+    if (channel.case !== 'syslog' && channel.case !== 'trap') return null
     return (
       <>
         <TextInput
@@ -36,72 +40,34 @@ export function ChannelFields({ channel, onChange }: ChannelFieldsProps) {
     )
   }
   switch (channel.case) {
-    case 'mail': {
-      const { security } = channel.value
-      const ports: Record<string, string> = { starttls: '587', tls: '465', none: '25' }
+    case 'mail':
       return (
         <>
           <TagsInput
             label={t('notifications.recipients')}
             description={t('notifications.recipientsHint')}
+            placeholder={channel.value.recipients.length ? '' : 'kim@example.com'}
             value={channel.value.recipients}
             onChange={(recipients) => update({ recipients })}
             acceptValueOnBlur
             splitChars={[',', ';']}
+            withAsterisk
+            data-autofocus
           />
-          <SimpleGrid cols={{ base: 1, xs: 2 }}>
-            {renderServerFields(ports[security] ?? '')}
-            <Select
-              label={t('notifications.security')}
-              data={[
-                { value: 'starttls', label: 'STARTTLS' },
-                { value: 'tls', label: 'TLS' },
-                { value: 'none', label: t('notifications.none') },
-              ]}
-              value={security}
-              onChange={(value) => value && update({ security: value })}
-              allowDeselect={false}
+          {mailServer ? (
+            <Checkbox
+              label={t('notifications.useMailServer', { server: mailServer.mail?.server })}
+              checked={channel.value.shared}
+              onChange={(event) => update({ shared: event.currentTarget.checked })}
             />
-            <TextInput
-              label={t('notifications.sender')}
-              placeholder="hasys <hasys@example.com>"
-              value={channel.value.sender}
-              onChange={(event) => update({ sender: event.currentTarget.value })}
-              required
-            />
-            <TextInput
-              label={t('notifications.user')}
-              description={t('notifications.userHint')}
-              value={channel.value.user}
-              onChange={(event) => update({ user: event.currentTarget.value })}
-              autoComplete="off"
-            />
-            <SecretInput
-              label={t('notifications.password')}
-              secret={channel.value.password}
-              onChange={(password) => update({ password })}
-            />
-          </SimpleGrid>
+          ) : (
+            isNew && <p className="quiet small">{t('notifications.firstMailServer')}</p>
+          )}
+          {!channel.value.shared && <MailServerFields mail={channel.value} update={update} />}
         </>
       )
-    }
     case 'service':
-      return (
-        <SecretInput
-          label={t('notifications.serviceUrl')}
-          hint={
-            <>
-              {t('notifications.serviceHint')}{' '}
-              <Anchor size="xs" href="https://appriseit.com/services/" target="_blank" rel="noreferrer">
-                appriseit.com/services
-              </Anchor>
-            </>
-          }
-          secret={channel.value.url}
-          onChange={(url) => update({ url })}
-          required
-        />
-      )
+      return <ServiceFields service={channel.value} onChange={(url) => update({ url })} />
     case 'webhook':
       return (
         <>
@@ -165,35 +131,4 @@ export function ChannelFields({ channel, onChange }: ChannelFieldsProps) {
     default:
       return null
   }
-}
-
-interface SecretInputProps {
-  label: string
-  secret: Secret | undefined
-  onChange: (secret: Secret) => void
-  hint?: React.ReactNode
-  placeholder?: string
-  required?: boolean
-}
-
-/**
- * Render the input for a secret. The manager never returns secrets, and an empty field keeps the stored
- * value.
- */
-function SecretInput({ label, secret, onChange, hint, placeholder, required }: SecretInputProps) {
-  const { t } = useI18n()
-  const isStored = secret?.known ?? false
-  return (
-    <PasswordInput
-      label={label}
-      description={hint}
-      placeholder={isStored ? t('notifications.stored') : placeholder}
-      value={secret?.value ?? ''}
-      onChange={(event) =>
-        onChange(create(SecretSchema, { known: isStored, value: event.currentTarget.value }))
-      }
-      required={required && !isStored}
-      autoComplete="new-password"
-    />
-  )
 }

@@ -1,16 +1,19 @@
 import { create } from '@bufbuild/protobuf'
-import { Alert, Button, Checkbox, Select, SimpleGrid, Textarea, TextInput } from '@mantine/core'
+import { Alert, Button, Checkbox, Select, SimpleGrid, TextInput } from '@mantine/core'
 import { type FormEvent, useState } from 'react'
 import { rpc } from '../../api/client'
 import {
   type Contact,
   ContactSchema,
+  type MailServer,
   Notifications,
   type TestResponse,
 } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
+import { AuthorityInput } from './AuthorityInput'
 import { ChannelFields } from './ChannelFields'
-import { TestResult } from './Contacts'
+import { getAddress, getDefaultSender } from './mailSettings'
+import { sendTest, TestResult } from './TestResult'
 import { SETTINGS_KEY, useSave } from './useSave'
 
 const ZONES = Intl.supportedValuesOf('timeZone')
@@ -19,10 +22,33 @@ const LANGUAGES = [
   { value: 'en', label: 'English' },
 ]
 
+const MAX_NAME_LENGTH = 64
+
+function getDefaultName({ way }: Contact): string {
+  return way.case === 'mail' ? getAddress(way.value.recipients[0]).slice(0, MAX_NAME_LENGTH) : ''
+}
+
+/** Fill in the optional fields of an email contact with the values that the form shows as placeholders. */
+function withDefaults(contact: Contact): Contact {
+  if (contact.way.case !== 'mail') return contact
+  const mail = contact.way.value
+  return {
+    ...contact,
+    name: contact.name || getDefaultName(contact) || '?', // The manager then reports the invalid address.
+    way: { case: 'mail', value: { ...mail, sender: mail.sender || getDefaultSender(mail) } },
+  }
+}
+
+interface ContactFormProps {
+  initial: Contact
+  mailServer: MailServer | undefined
+  onClose: () => void
+}
+
 /**
  * Edit a contact. The test uses the current form values, so that a contact can be tested before it is saved.
  */
-export function ContactForm({ initial, onClose }: { initial: Contact; onClose: () => void }) {
+export function ContactForm({ initial, mailServer, onClose }: ContactFormProps) {
   const { t } = useI18n()
   const [contact, setContact] = useState<Contact>({ ...initial, trouble: '' }) // The error may be translated.
   const [testResult, setTestResult] = useState<TestResponse>()
@@ -34,27 +60,43 @@ export function ContactForm({ initial, onClose }: { initial: Contact; onClose: (
   }
   const save = async (event: FormEvent) => {
     event.preventDefault()
-    if (await run(() => rpc(Notifications.method.putContact, contact))) onClose()
+    const completed = withDefaults(contact)
+    const { way, authority } = completed
+    if (way.case === 'mail' && !way.value.shared && !contact.id && !mailServer) {
+      // The server of the first email contact becomes the shared one.
+      if (!(await run(() => rpc(Notifications.method.putMailServer, { mail: way.value, authority })))) return
+      completed.way = { case: 'mail', value: { ...way.value, shared: true } }
+      update({ way: completed.way })
+    }
+    if (await run(() => rpc(Notifications.method.putContact, completed))) onClose()
   }
   const test = async () => {
     setTesting(true)
-    const toFailure = (error: Error) => ({ sent: false, answer: error.message }) as TestResponse
-    setTestResult(await rpc(Notifications.method.test, contact).catch(toFailure))
+    setTestResult(await sendTest(withDefaults(contact)))
     setTesting(false)
   }
   const channel = contact.way.case
   const isForHumans = channel !== 'heartbeat' && channel !== 'syslog' && channel !== 'trap'
+  const usesSharedServer = contact.way.case === 'mail' && contact.way.value.shared
+  const nameInput = (
+    <TextInput
+      label={t('notifications.name')}
+      placeholder={getDefaultName(contact) || t('notifications.nameHint')}
+      value={contact.name}
+      onChange={(event) => update({ name: event.currentTarget.value })}
+      required={channel !== 'mail'}
+      data-autofocus={channel !== 'mail' || undefined}
+    />
+  )
   return (
     <form onSubmit={save} className="stack">
-      <TextInput
-        label={t('notifications.name')}
-        placeholder={t('notifications.nameHint')}
-        value={contact.name}
-        onChange={(event) => update({ name: event.currentTarget.value })}
-        required
-        data-autofocus
+      {channel !== 'mail' && nameInput}
+      <ChannelFields
+        channel={contact.way}
+        mailServer={mailServer}
+        isNew={!contact.id}
+        onChange={(changed) => update({ way: changed })}
       />
-      <ChannelFields channel={contact.way} onChange={(changed) => update({ way: changed })} />
       {isForHumans && (
         <SimpleGrid cols={{ base: 1, xs: 2 }}>
           <Select
@@ -71,40 +113,42 @@ export function ContactForm({ initial, onClose }: { initial: Contact; onClose: (
             onChange={(timeZone) => update({ timeZone: timeZone ?? '' })}
             searchable
           />
-          <TextInput
-            label={t('notifications.daily')}
-            description={t('notifications.dailyHint')}
-            type="time"
-            value={contact.daily}
-            onChange={(event) => update({ daily: event.currentTarget.value })}
-          />
-          <TextInput
-            label={t('notifications.page')}
-            description={t('notifications.pageHint')}
-            value={contact.page}
-            onChange={(event) => update({ page: event.currentTarget.value })}
-          />
         </SimpleGrid>
       )}
-      {channel !== 'trap' && channel !== 'service' && (
-        <details>
-          <summary>{t('notifications.ca')}</summary>
-          <Textarea
-            aria-label={t('notifications.ca')}
-            description={t('notifications.caHint')}
-            placeholder="-----BEGIN CERTIFICATE-----"
-            value={contact.authority}
-            onChange={(event) => update({ authority: event.currentTarget.value })}
-            autosize
-            maxRows={6}
-          />
-        </details>
+      {channel !== 'trap' && channel !== 'service' && !usesSharedServer && (
+        <AuthorityInput value={contact.authority} onChange={(authority) => update({ authority })} />
       )}
-      <Checkbox
-        label={t('notifications.switchedOff')}
-        checked={contact.off}
-        onChange={(event) => update({ off: event.currentTarget.checked })}
-      />
+      <details open={!!initial.id}>
+        <summary>{t('notifications.moreOptions')}</summary>
+        <div className="stack" style={{ marginTop: 8 }}>
+          {channel === 'mail' && nameInput}
+          {isForHumans && (
+            <>
+              <TextInput
+                label={t('notifications.daily')}
+                description={t('notifications.dailyHint')}
+                type="time"
+                value={contact.daily}
+                onChange={(event) => update({ daily: event.currentTarget.value })}
+              />
+              <TextInput
+                label={t('notifications.page')}
+                description={t('notifications.pageHint')}
+                value={contact.page}
+                onChange={(event) => update({ page: event.currentTarget.value })}
+              />
+            </>
+          )}
+          <Checkbox
+            label={t('notifications.switchedOff')}
+            checked={contact.off}
+            onChange={(event) => update({ off: event.currentTarget.checked })}
+          />
+        </div>
+      </details>
+      {!contact.id && isForHumans && channel !== 'webhook' && (
+        <p className="quiet small">{t('notifications.defaultRule')}</p>
+      )}
       {testResult && <TestResult result={testResult} />}
       {errorMessage && (
         <Alert color="red" role="alert">

@@ -8,6 +8,7 @@ import { Panel } from '../../components/Panel'
 import {
   type Contact,
   ContactSchema,
+  type MailServer,
   Notifications,
   type TestResponse,
 } from '../../generated/hasys/manager/v1/manager_pb'
@@ -16,9 +17,10 @@ import { useVisitor } from '../../state/visitor'
 import { ContactForm } from './ContactForm'
 import { CHANNELS, type Channel, createChannel, getDestination } from './channels'
 import { SettingRow } from './SettingRow'
+import { sendTest, TestResult } from './TestResult'
 import { SETTINGS_KEY, useSave } from './useSave'
 
-export function Contacts({ contacts }: { contacts: Contact[] }) {
+export function Contacts({ contacts, mailServer }: { contacts: Contact[]; mailServer?: MailServer }) {
   const { t, language } = useI18n()
   const { preferences } = useVisitor()
   const [edited, setEdited] = useState<Contact>()
@@ -31,18 +33,12 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
         language,
         timeZone: preferences?.timeZone || Intl.DateTimeFormat().resolvedOptions().timeZone,
         page: location.origin + BASE_PATH,
-        way: createChannel(channel),
+        way: createChannel(channel, !!mailServer),
       }),
     )
   const test = async (contact: Contact) => {
     setTested({ contact })
-    const response = await rpc(Notifications.method.test, { ...contact, trouble: '' }).catch(
-      (error: Error) => ({
-        sent: false,
-        answer: error.message,
-      }),
-    )
-    setTested({ contact, response: response as TestResponse })
+    setTested({ contact, response: await sendTest({ ...contact, trouble: '' }) })
   }
   return (
     <Panel
@@ -65,6 +61,14 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
       }
     >
       {errorMessage && <Alert color="red">{errorMessage}</Alert>}
+      {contacts.length === 0 && (
+        <Alert color="yellow">
+          <div className="row wrap apart">
+            {t('notifications.noContacts')}
+            <Button onClick={() => addContact('mail')}>{t('notifications.setUpMail')}</Button>
+          </div>
+        </Alert>
+      )}
       <ul>
         {contacts.map((contact) => (
           <SettingRow
@@ -108,18 +112,10 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
         title={edited && t(`notifications.${edited.way.case}`)}
         size="lg"
       >
-        {edited && <ContactForm initial={edited} onClose={() => setEdited(undefined)} />}
+        {edited && (
+          <ContactForm initial={edited} mailServer={mailServer} onClose={() => setEdited(undefined)} />
+        )}
       </Modal>
     </Panel>
-  )
-}
-
-/** Show the response of the remote service verbatim. */
-export function TestResult({ result }: { result: TestResponse }) {
-  const { t } = useI18n()
-  return (
-    <Alert color={result.sent ? 'green' : 'red'} mt="xs" p="xs" role="status">
-      {t(result.sent ? 'notifications.sent' : 'notifications.notSent')} {result.answer}
-    </Alert>
   )
 }

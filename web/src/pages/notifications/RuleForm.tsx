@@ -1,9 +1,11 @@
+import eventTemplates from 'virtual:reasons'
 import { create } from '@bufbuild/protobuf'
 import {
   Alert,
   Button,
   Checkbox,
   Chip,
+  type ComboboxData,
   Group,
   MultiSelect,
   Select,
@@ -21,12 +23,25 @@ import {
   RuleSchema,
 } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
+import { translateEventTemplate } from '../../i18n/labels'
+import { parseBusinessLabel } from '../../state/businessGroups'
+import { displayName } from '../../state/displayName'
+import { BUSINESS_GROUP_LABEL } from '../../state/health'
 import { useSnapshot } from '../../state/liveStore'
 import { describeRule } from './describeRule'
 import { SETTINGS_KEY, useSave } from './useSave'
 
 const SEVERITIES = ['Critical', 'Warning', 'Normal']
 const DAYS = [1, 2, 3, 4, 5, 6, 7]
+
+/** Return the values that exist now, and the selected ones even if they no longer exist. */
+function toOptions(existing: Iterable<string>, selected: string[]): string[] {
+  return [...new Set([...existing, ...selected])].filter(Boolean).sort()
+}
+
+function withAncestors(path: string): string[] {
+  return path.split('/').map((_, index, parts) => parts.slice(0, index + 1).join('/'))
+}
 
 interface RuleFormProps {
   initial: Rule
@@ -36,7 +51,7 @@ interface RuleFormProps {
 
 /** Edit a notification rule. A sentence below the fields summarizes their combined effect. */
 export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
-  const { t } = useI18n()
+  const { t, language } = useI18n()
   const { clusters } = useSnapshot()
   const [rule, setRule] = useState(initial)
   const { run, busy, errorMessage } = useSave(SETTINGS_KEY)
@@ -51,10 +66,49 @@ export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
     (cluster) => !rule.clusters.length || rule.clusters.includes(cluster.id),
   )
   const groupDetails = selectedClusters.flatMap((cluster) => [...cluster.groups.values()])
-  const groups = [...new Set([...groupDetails.map((group) => group.view?.name ?? ''), ...rule.groups])].sort()
-  const labels = groupDetails.flatMap((group) =>
-    Object.entries(group.labels).map(([key, value]) => `${key}=${value}`),
+  const displayNames = new Map(
+    groupDetails.map(({ view, labels }) => [view?.name ?? '', displayName(view?.name ?? '', labels)]),
   )
+  const groups = toOptions(displayNames.keys(), rule.groups).map((value) => ({
+    value,
+    label: displayNames.get(value) ?? value,
+  }))
+  const businessGroups = toOptions(
+    groupDetails.flatMap((group) =>
+      parseBusinessLabel(group.labels[BUSINESS_GROUP_LABEL] ?? '').flatMap(withAncestors),
+    ),
+    rule.businessGroups,
+  )
+  const nodes = toOptions(
+    selectedClusters.flatMap((cluster) => [...cluster.nodes.keys()]),
+    rule.nodes,
+  )
+  const labels = toOptions(
+    groupDetails.flatMap((group) =>
+      Object.entries(group.labels)
+        .filter(([key]) => !key.startsWith('hasys.'))
+        .map(([key, value]) => `${key}=${value}`),
+    ),
+    rule.labels,
+  )
+  const reasons = eventTemplates.map(([reason, text]) => ({
+    value: reason,
+    label: `${translateEventTemplate(reason, text, language)
+      .replace(/: \{[^{}]+\}$/, '')
+      .replace(/\{[^{}]+\}/g, '…')} (${reason})`,
+  }))
+  const hasScope = [rule.groups, rule.businessGroups, rule.nodes, rule.labels].some((list) => list.length)
+  const renderScope = (field: 'groups' | 'businessGroups' | 'nodes' | 'labels', options: ComboboxData) =>
+    options.length > 0 && (
+      <MultiSelect
+        label={t(`notifications.scope_${field}`)}
+        placeholder={hasScope ? '' : t('common.all')}
+        data={options}
+        value={rule[field]}
+        onChange={(value) => update({ [field]: value })}
+        searchable
+      />
+    )
   const zone = contacts.find((contact) => rule.contacts.includes(contact.id))?.timeZone ?? ''
   return (
     <form onSubmit={save} className="stack">
@@ -83,23 +137,18 @@ export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
           onChange={(value) => update({ clusters: value })}
         />
       )}
+      {renderScope('groups', groups)}
+      {renderScope('businessGroups', businessGroups)}
+      {renderScope('nodes', nodes)}
+      {renderScope('labels', labels)}
       <MultiSelect
-        label={t('notifications.inGroups')}
-        placeholder={rule.groups.length ? '' : t('common.all')}
-        data={groups.filter(Boolean)}
-        value={rule.groups}
-        onChange={(value) => update({ groups: value })}
+        label={t('notifications.ignored')}
+        description={t('notifications.ignoredHint')}
+        data={reasons}
+        value={rule.ignoredReasons}
+        onChange={(ignoredReasons) => update({ ignoredReasons })}
         searchable
       />
-      {labels.length + rule.labels.length > 0 && (
-        <MultiSelect
-          label={t('notifications.inBusiness')}
-          data={[...new Set([...labels, ...rule.labels])].sort()}
-          value={rule.labels}
-          onChange={(value) => update({ labels: value })}
-          searchable
-        />
-      )}
       <Checkbox
         label={t('notifications.onlyAt')}
         description={t('notifications.onlyAtHint')}

@@ -13,10 +13,13 @@ import {
 export const CHANNELS = ['mail', 'service', 'webhook', 'syslog', 'trap', 'heartbeat'] as const
 export type Channel = (typeof CHANNELS)[number]
 
-export function createChannel(channel: Channel): Contact['way'] {
+export function createChannel(channel: Channel, hasMailServer: boolean): Contact['way'] {
   switch (channel) {
     case 'mail':
-      return { case: channel, value: create(MailSchema, { security: 'starttls', password: {} }) }
+      return {
+        case: channel,
+        value: create(MailSchema, { security: 'starttls', password: {}, shared: hasMailServer }),
+      }
     case 'service':
       return { case: channel, value: create(ServiceSchema, { url: {} }) }
     case 'webhook':

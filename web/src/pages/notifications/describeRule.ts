@@ -13,20 +13,28 @@ export function describeRule(
   const names = rule.contacts
     .map((id) => contacts.find((contact) => contact.id === id)?.name ?? '?')
     .join(', ')
-  return t('notifications.sentence', {
+  const sentence = t('notifications.sentence', {
     names,
     grade: t(`notifications.from${rule.grade}`),
     where: describeScope(rule, getClusterName, t),
     when: rule.hours ? describeHours(rule.hours, t) : t('notifications.always'),
   })
+  const reasons = rule.ignoredReasons.join(', ')
+  return reasons ? t('notifications.except', { sentence, reasons }) : sentence
 }
 
 function describeScope(rule: Rule, getClusterName: (id: string) => string, t: Translate): string {
-  const businessGroups = rule.labels.map((label) => label.replace(/^[^=]*=/, ''))
-  const groups = [...businessGroups, ...rule.groups].join(', ')
+  const labelValues = rule.labels.map((label) => label.replace(/^[^=]*=/, ''))
+  const groups = [...rule.businessGroups, ...labelValues, ...rule.groups].join(', ')
+  const nodes = rule.nodes.join(', ')
   const clusters = rule.clusters.map(getClusterName).join(', ')
-  if (groups && clusters) return t('notifications.groupsOf', { groups, clusters })
-  if (groups) return t('notifications.groups', { groups })
+  const scope = [
+    groups && t('notifications.groups', { groups }),
+    nodes && t('notifications.nodes', { nodes }),
+  ]
+    .filter(Boolean)
+    .join(' + ')
+  if (scope) return clusters ? t('notifications.scopeOf', { scope, clusters }) : scope
   return clusters ? t('notifications.clusters', { clusters }) : t('notifications.everywhere')
 }
 
