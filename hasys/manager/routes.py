@@ -96,7 +96,7 @@ class Routes:
     """The directory with the built manual, which is the online help."""
 
     def create_app(self) -> Starlette:
-        gateway = Gateway(self.clusters)
+        gateway = Gateway(self.clusters, self.accounts)
 
         async def call_manager(request: Request) -> Response:
             path = f"{request.path_params['service']}/{request.path_params['method']}"

@@ -112,7 +112,7 @@ async def test_cluster_rpcs_are_not_forwarded_without_session_and_csrf_token(man
     lee, anonymous = Browser(app), Browser(app)
     await lee.login("lee")
     lee.token = "guessed"
-    for path in Gateway(manager.clusters)._message_types:
+    for path in Gateway(manager.clusters, manager.accounts)._message_types:
         assert (await anonymous.call(f"clusters/demo/{path}"))[0] == 401, path
         assert (await lee.call(f"clusters/demo/{path}"))[0] == 401, path
 
