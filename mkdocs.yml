@@ -125,6 +125,7 @@ nav:
       - Use the web manager:
           - guides/web-manager.md
           - guides/notifications.md
+          - guides/manager-tasks.md
           - guides/manager-history.md
           - guides/manager-https.md
           - guides/single-sign-on.md
@@ -239,6 +240,7 @@ nav:
           - development/decisions/0049-policy-and-member-changes.md
           - development/decisions/0050-replacing-a-lost-peer.md
           - development/decisions/0051-detection-netbios-and-console-menu.md
+          - development/decisions/0053-tasks.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
@@ -247,3 +249,4 @@ nav:
       - ko/troubleshooting.md
       - ko/disaster-recovery.md
       - ko/web-manager.md
+      - ko/manager-tasks.md

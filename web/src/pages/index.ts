@@ -6,6 +6,7 @@ import IconCirclePlus from '@tabler/icons-react/icons/IconCirclePlus'
 import IconHistory from '@tabler/icons-react/icons/IconHistory'
 import IconLayoutDashboard from '@tabler/icons-react/icons/IconLayoutDashboard'
 import IconLayoutGrid from '@tabler/icons-react/icons/IconLayoutGrid'
+import IconListCheck from '@tabler/icons-react/icons/IconListCheck'
 import IconServer2 from '@tabler/icons-react/icons/IconServer2'
 import IconTopologyStar3 from '@tabler/icons-react/icons/IconTopologyStar3'
 import IconUsers from '@tabler/icons-react/icons/IconUsers'
@@ -96,6 +97,13 @@ export const PAGES: PageRoute[] = [
     page: lazyPage(() => import('./NewService')),
     menu: 'new',
     icon: IconCirclePlus,
+  },
+  {
+    path: '/tasks',
+    help: 'tasks',
+    page: lazyPage(() => import('./Tasks')),
+    menu: 'tasks',
+    icon: IconListCheck,
   },
   {
     path: '/notifications',

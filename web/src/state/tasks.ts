@@ -99,6 +99,13 @@ async function submit(cluster: string, { node, ...spec }: TaskSpec): Promise<Tas
   return rpc(Tasks.method.submit, request, cluster)
 }
 
+/** Show an earlier task in the dialog, and follow it if it has not ended. */
+export async function reopenTask(cluster: string, { node, id }: Task): Promise<void> {
+  const task = await rpc(Tasks.method.get, { node, id }, cluster)
+  showTask(cluster, task)
+  if (!isFinished(task)) followTask(cluster, task).catch(() => {}) // The dialog shows the error.
+}
+
 /** Poll a task until it ends, and keep the dialog up to date. */
 export async function followTask(cluster: string, initial: Task): Promise<Task> {
   let task = initial
