@@ -217,7 +217,7 @@ def _filter_metrics(response_filter: ResponseFilter, metrics: mpb.NodeFigures) -
 
 def _filter_what_if(response_filter: ResponseFilter, response: api.WhatIfResponse) -> api.WhatIfResponse:
     groups = [group for group in response.groups if response_filter.permissions.can_view(group.name)]
-    filtered = api.WhatIfResponse(refused=response.refused, groups=groups)
+    filtered = api.WhatIfResponse(refused=response.refused, groups=groups, needs=response.needs)
     set_prose(filtered, message=response_filter.redact_text(get_prose(response, "message")))
     return filtered
 

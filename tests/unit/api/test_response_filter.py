@@ -67,3 +67,8 @@ def test_metrics_omit_preflight_errors_of_hidden_groups(web_viewer: ResponseFilt
         return api.StatusResponse(cluster={}, nodes=[api.NodeView(figures=metrics)], figures={"n2": metrics})
 
     assert web_viewer.apply(status_with("web", "payroll")) == status_with("web")
+
+
+def test_forecast_keeps_the_risk_that_the_user_must_accept(web_viewer: ResponseFilter) -> None:
+    response = api.WhatIfResponse(refused=True, needs="acceptLoss")
+    assert web_viewer.apply(response) == response
