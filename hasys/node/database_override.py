@@ -1,4 +1,4 @@
-"""Check the databases of a group before an operator overrides the quorum in a cluster of two nodes."""
+"""Check the databases of a group before an operator overrides the quorum."""
 
 from __future__ import annotations
 
@@ -10,6 +10,23 @@ from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused
 from hasys.reconciler import persistent_object_cache
 from hasys.reconciler.replicas import two_node_record_file
+
+
+def check_can_be_promoted(config: NodeConfig, group: str) -> None:
+    """Raise ``Refused`` if the group has a database that cannot become the primary without a majority.
+
+    A promotion changes the replica record. Only under a two-node policy can a node do that without the store.
+    """
+    objects = [] if config.policy else persistent_object_cache.read_objects(config)
+    if any(obj.postgresql.metadata.group == group for obj in objects):
+        raise Refused(
+            msg(
+                "local_override.database_needs_majority",
+                "{group} has a replicated PostgreSQL database, which cannot be promoted without a majority; "
+                "start another member, or see 'hasys docs quorum-loss'",
+                group=group,
+            )
+        )
 
 
 def check_in_sync(config: NodeConfig, group: str) -> None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from hasys.api.client.impersonation import REQUESTER_VARIABLE
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
@@ -215,6 +216,8 @@ async def _start_override(
     epoch = max(group.status.assignment.epoch, group.status.assignment.previous_epoch) + 1
     permitted_groups = {g["group"] for g in (await guard.status())["groups"] if g["permitted"]}
     is_farm = group.spec.mode == pb.GroupSpec.Farm
+    if not is_farm:
+        database_override.check_can_be_promoted(config, request.group)
     if not is_farm and not request.accept_loss:
         database_override.check_in_sync(config, request.group)
     is_held = not is_farm and request.group in permitted_groups
@@ -298,7 +301,7 @@ def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group
 
 def _format_override_cause(request: OverrideRequest) -> str:
     """Return the text that the guard records with the override: the user, the node and the reason."""
-    user = os.environ.get("SUDO_USER") or "root"
+    user = os.environ.get(REQUESTER_VARIABLE) or os.environ.get("SUDO_USER") or "root"
     suffix = f": {request.reason}" if request.reason else ""
     return "".join(c if c.isprintable() else " " for c in f"by {user} on {request.node}{suffix}")[:512]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -10,12 +11,13 @@ import pytest
 from hasys.config import NodeConfig
 from hasys.guard.client import GuardClient
 from hasys.guard.protocol import EndOverride
-from hasys.model.errors import HasysError, NoMajority, Unreached
+from hasys.model.errors import HasysError, NoMajority, Refused, Unreached
 from hasys.node import quorum_override
+from hasys.reconciler import persistent_object_cache
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
-from tests.support.messages import english, has_message, starts_with_message
+from tests.support.messages import english, has_message, pattern, starts_with_message
 
 NO_MAJORITY = NoMajority("no majority: 1 of 3 voters see each other (this one)")
 
@@ -142,4 +144,16 @@ async def test_farm_override_includes_the_nodes_own_instance(
         assert await quorum_override._end_override(request, cast("GuardClient", guard)) == english(
             "local_override.ended", node="n1", group="web"
         )
+    assert guard.overridden == []
+
+
+@pytest.mark.anyio
+async def test_override_is_refused_for_a_database_that_cannot_be_promoted(monkeypatch: pytest.MonkeyPatch) -> None:
+    database = pb.Object(postgresql=pb.PostgreSQL(metadata=pb.Metadata(name="server", group="db")))
+    monkeypatch.setattr(quorum_override, "_load_cached_group", lambda request, config: pb.Group())
+    monkeypatch.setattr(persistent_object_cache, "read_objects", lambda config: [database])
+    guard, config = FakeFarmGuard(), cast("NodeConfig", SimpleNamespace(policy=""))
+    request = quorum_override.OverrideRequest("db", "n1", True, "", True, 1.0, accept_loss=True)
+    with pytest.raises(Refused, match=pattern("local_override.database_needs_majority", group="db")):
+        await quorum_override._start_override(request, cast("GuardClient", guard), config)
     assert guard.overridden == []
