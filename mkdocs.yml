@@ -126,6 +126,7 @@ nav:
           - guides/web-manager.md
           - guides/notifications.md
           - guides/manager-tasks.md
+          - guides/manager-recovery.md
           - guides/manager-history.md
           - guides/manager-https.md
           - guides/single-sign-on.md
@@ -250,3 +251,4 @@ nav:
       - ko/disaster-recovery.md
       - ko/web-manager.md
       - ko/manager-tasks.md
+      - ko/manager-recovery.md

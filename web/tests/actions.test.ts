@@ -2,7 +2,7 @@ import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
 import { GroupViewSchema, NodeViewSchema } from '../src/generated/hasys/v1/api_pb'
 import { OperationSpec_Type as Type } from '../src/generated/hasys/v1/objects_pb'
-import { getGroupActions, getNodeActions, setRiskAccepted, toCommandLine } from '../src/state/actions'
+import { getGroupActions, getNodeActions, setRiskAccepted, toArguments } from '../src/state/actions'
 import { getPermissions } from '../src/state/permissions'
 
 const defaults = { name: 'web', active: 'n1', phase: 'Running', nodes: { n1: 'Active', n2: 'Standby' } }
@@ -12,15 +12,7 @@ const getNames = (actions: { name: string }[]) => actions.map((action) => action
 
 test('a running group offers switchover first, and a forced failover requires typing its name', () => {
   const actions = getActionsForGroup({})
-  expect(getNames(actions)).toEqual([
-    'switchover',
-    'drill',
-    'pause',
-    'maintenance',
-    'stop',
-    'force',
-    'resolve',
-  ])
+  expect(getNames(actions)).toEqual(['switchover', 'drill', 'pause', 'maintenance', 'stop', 'force'])
   expect(actions[0]?.choices).toEqual(['', 'n2'])
   expect(actions.find((action) => action.name === 'force')).toMatchObject({
     confirmationText: 'web',
@@ -77,16 +69,26 @@ test('every operation type is available in the UI', () => {
   expect(missing).toEqual([Type.Unspecified, Type.Fence]) // Only the leader requests Fence.
 })
 
-test('every action has an equivalent command', () => {
-  const commands = getActionsForGroup({}).map((action) => toCommandLine({ ...action.spec, node: 'n2' }))
-  expect(commands).toEqual([
-    'hasys switchover web --to n2',
-    'hasys drill web --on n2',
-    'hasys pause web',
-    'hasys maintenance on group/web',
-    'hasys stop web',
-    'hasys failover web --force --to n2',
-    'hasys resolve web --node n2 --role active',
+test('a lost node is no target, and can be confirmed as powered off only while the group is down', () => {
+  const members = new Map([['n1', create(NodeViewSchema, { state: 'Lost' })]])
+  const getEmergency = (overrides: MessageInitShape<typeof GroupViewSchema>) =>
+    getGroupActions(create(GroupViewSchema, { ...defaults, ...overrides }), members).filter(
+      (a) => a.adminOnly,
+    )
+  expect(getEmergency({ active: 'n2', nodes: { n1: 'Lost', n2: 'Active' } })).toEqual([])
+  expect(getEmergency({ active: '', phase: 'Blocked', nodes: { n1: 'Lost', n2: 'Standby' } })).toMatchObject([
+    { name: 'force', choices: ['n2'] },
+    { name: 'resolve', choices: ['n2'] },
+    { name: 'confirm', confirmationText: 'n1' },
+  ])
+})
+
+test('a requested failover accepts only the ticked risks, and cannot become a quorum override', () => {
+  const spec = { type: Type.Failover, group: 'web', node: 'n2', force: true }
+  expect(toArguments(spec).join(' ')).toBe('failover web --force --to n2')
+  expect(toArguments({ ...spec, acceptLoss: true, reason: '--yes' }).slice(5)).toEqual([
+    '--accept-loss',
+    '--reason=--yes',
   ])
 })
 

@@ -1,4 +1,4 @@
-"""Test that the page shows where a group serves while the cluster has no quorum."""
+"""Test that the page rescues a group, and shows where it serves, while the cluster has no quorum."""
 
 from __future__ import annotations
 
@@ -7,35 +7,31 @@ import re
 import pytest
 from playwright.sync_api import Page, expect
 
+from tests.e2e.browser.conftest import PORT, VIP
+from tests.e2e.browser.recovery import rescue_group
+from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster
 from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-def test_group_is_shown_as_serving_after_a_forced_failover(page: Page, cluster: Cluster) -> None:
+@proves("F4")
+def test_group_is_rescued_and_shown_as_serving(page: Page, cluster: Cluster) -> None:
     active = cluster.wait_redundant("web")
     survivor = {"n1": "n2", "n2": "n1"}[active]
     page.get_by_role("table").get_by_text("web", exact=True).click()
-    main, command = page.get_by_role("main"), f"hasys failover web --force --to {survivor}"
+    main = page.get_by_role("main")
     try:
-        for member in (active, "w"):
+        for member in ("w", active):
             cluster.lab.power_off(member)
-        expect(main.get_by_text(command)).to_be_visible()
         expect(main.get_by_text(re.compile("web has not been running since"))).to_be_visible()
-        expect(main.get_by_role("region", name=active, exact=True)).not_to_contain_text("eth0")
-        forced = cluster.on_node(survivor, *command.split()[1:], "--yes")
-        assert forced.returncode == 0, forced.stderr
-        expect(
-            main.get_by_text(
-                re.compile(
-                    f"web has been running on {survivor} since.*"
-                    + pattern("alert.group_forced_without_majority", group="web", node=survivor)
-                )
-            )
-        ).to_be_visible()
+        rescue_group(page, "en", "web", survivor)
+        cluster.lab.http_probe(VIP, PORT).wait_answer(20)
+        main.get_by_role("link", name="web", exact=True).click()
+        forced = pattern("alert.group_forced_without_majority", group="web", node=survivor)
+        expect(main.get_by_text(re.compile(f"web has been running on {survivor} since.*{forced}"))).to_be_visible()
         expect(main.get_by_text("Down", exact=True)).to_have_count(0)
-        expect(main.get_by_text(command)).to_have_count(0)
     finally:
         cluster.settle("web")
         cluster.wait_running("report")

@@ -10,17 +10,19 @@ import {
   getActionSubject,
   type OperationInit,
   setRiskAccepted,
-  toCommandLine,
+  toArguments,
 } from '../state/actions'
+import { chooseCommandNode } from '../state/recovery'
 import type { Cluster } from '../state/snapshot'
+import { useTasks } from '../state/tasks'
 import { parseLocalTime, useTimeZone } from '../state/timeZone'
 import classes from './ActionForm.module.css'
-import { ShellCommand } from './ShellCommand'
+import { reportFailure } from './recovery/reportFailure'
 
 interface ActionFormProps {
   cluster: Cluster
   action: Action
-  /** True if the user may run the action here. Otherwise the form shows the equivalent command. */
+  /** True if the user may create the operation. Otherwise the form requests a task, which needs approval. */
   allowed: boolean
   onStarted: (operation: string) => void
   onClose: () => void
@@ -57,18 +59,26 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
     onSuccess: (operation) => onStarted(operation.metadata?.name ?? ''),
   })
   const subject = getActionSubject(action)
+  const tasks = useTasks(cluster.id)
+  const taskNode = chooseCommandNode(cluster, spec.node)
+  const requestTask = () => {
+    onClose()
+    const title = `${t(`action.${action.name}`)}: ${subject}`
+    tasks.run({ node: taskNode, title, arguments: toArguments({ ...spec, reason }) }).catch(reportFailure)
+  }
   const isDangerous = action.confirmationText !== undefined
   return (
     <form
       className="stack"
       onSubmit={(event) => {
         event.preventDefault()
-        startMutation.mutate()
+        if (allowed) startMutation.mutate()
+        else requestTask()
       }}
     >
       <p>{t(`action.${action.name}Description`, { name: subject, node: choice })}</p>
       {isDangerous && <Alert color="red">{t(`action.${action.name}Danger`, { name: subject })}</Alert>}
-      {action.choices && action.choices.length > 1 && (
+      {action.choices && (action.choices.length > 1 || isDangerous) && (
         <ChoiceList
           action={action}
           choice={choice}
@@ -86,60 +96,56 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
           key={risk}
           color="red"
           label={t(`action.${risk}`, { node: choice })}
+          description={t(`action.${risk}Hint`, { node: choice })}
           checked={accepted.includes(risk)}
           onChange={(event) => setAccepted(setRiskAccepted(accepted, risk, event.currentTarget.checked))}
         />
       ))}
-      {allowed ? (
-        <>
-          {action.time && (
-            <TextInput
-              type="datetime-local"
-              label={t(`action.${action.time}`)}
-              description={t(`action.${action.time}Hint`, { zone })}
-              value={scheduledTime}
-              onChange={(event) => setScheduledTime(event.currentTarget.value)}
-            />
-          )}
-          <TextInput
-            label={t('action.reason')}
-            placeholder={t('action.reasonHint')}
-            value={reason}
-            maxLength={256}
-            onChange={(event) => setReason(event.currentTarget.value)}
-          />
-          {isDangerous && (
-            <TextInput
-              label={t('action.type', { word: action.confirmationText })}
-              value={confirmation}
-              autoComplete="off"
-              onChange={(event) => setConfirmation(event.currentTarget.value)}
-            />
-          )}
-          {startMutation.error && (
-            <Alert color="red" role="alert">
-              {startMutation.error.message}
-            </Alert>
-          )}
-          <div className={classes.buttons}>
-            <Button variant="default" onClick={onClose}>
-              {t('action.no')}
-            </Button>
-            <Button
-              type="submit"
-              color={isDangerous ? 'red' : undefined}
-              loading={startMutation.isPending}
-              disabled={
-                forecast.data?.refused || (isDangerous && confirmation.trim() !== action.confirmationText)
-              }
-            >
-              {t(`action.${action.name}`)}
-            </Button>
-          </div>
-        </>
-      ) : (
-        <CommandFallback text={toCommandLine(spec)} />
+      {action.time && (
+        <TextInput
+          type="datetime-local"
+          label={t(`action.${action.time}`)}
+          description={t(`action.${action.time}Hint`, { zone })}
+          value={scheduledTime}
+          onChange={(event) => setScheduledTime(event.currentTarget.value)}
+        />
       )}
+      <TextInput
+        label={t('action.reason')}
+        placeholder={t('action.reasonHint')}
+        value={reason}
+        maxLength={256}
+        onChange={(event) => setReason(event.currentTarget.value)}
+      />
+      {isDangerous && (
+        <TextInput
+          label={t('action.type', { word: action.confirmationText })}
+          value={confirmation}
+          autoComplete="off"
+          onChange={(event) => setConfirmation(event.currentTarget.value)}
+        />
+      )}
+      {!allowed && <p className="quiet small">{t('action.approval')}</p>}
+      {startMutation.error && (
+        <Alert color="red" role="alert">
+          {startMutation.error.message}
+        </Alert>
+      )}
+      <div className={classes.buttons}>
+        <Button variant="default" onClick={onClose}>
+          {t('action.no')}
+        </Button>
+        <Button
+          type="submit"
+          color={isDangerous ? 'red' : undefined}
+          loading={startMutation.isPending}
+          disabled={
+            forecast.data?.refused || (isDangerous && confirmation.trim() !== action.confirmationText)
+          }
+        >
+          {t(`action.${action.name}`)}
+        </Button>
+      </div>
     </form>
   )
 }
@@ -180,6 +186,9 @@ function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListP
   )
 }
 
+/** Matches the last clause of a refusal, which names the flag that the form offers as a checkbox. */
+const FLAG_ADVICE = /[;.] [^;.]*--accept-[^;]*$/
+
 /** Show the effects of the action as the cluster predicts them. */
 function Forecast({ response, error }: { response?: WhatIfResponse; error?: string }) {
   const { t } = useI18n()
@@ -189,8 +198,8 @@ function Forecast({ response, error }: { response?: WhatIfResponse; error?: stri
     )
   if (response.refused)
     return (
-      <Alert color="orange" title={t('action.refused')}>
-        {response.message}
+      <Alert color="orange" title={t(response.needs ? 'action.needsConsent' : 'action.refused')}>
+        {response.needs ? response.message.replace(FLAG_ADVICE, '') : response.message}
       </Alert>
     )
   return (
@@ -208,10 +217,6 @@ function Forecast({ response, error }: { response?: WhatIfResponse; error?: stri
 function GroupChange({ group }: { group: GroupForecast }) {
   const { t, duration } = useI18n()
   const moves = group.node !== group.target
-  const times = [
-    group.expected && t('action.expected', { time: duration(group.expected) }),
-    group.longest && t('action.longest', { time: duration(group.longest) }),
-  ].filter(Boolean)
   return (
     <div>
       <p>
@@ -220,7 +225,10 @@ function GroupChange({ group }: { group: GroupForecast }) {
           ? `${group.node || t('overview.noNode')} → ${group.target || t('overview.noNode')}`
           : t('action.stays', { node: group.node || t('overview.noNode') })}
       </p>
-      {moves && times.length > 0 && <p>{t('action.outage', { times: times.join(', ') })}</p>}
+      {moves && group.expected && <p>{t('action.expected', { time: duration(group.expected) })}</p>}
+      {moves && group.longest && (
+        <p className="quiet small">{t('action.longest', { time: duration(group.longest) })}</p>
+      )}
       {group.reason && <p className={moves && group.target ? undefined : 'warn'}>{group.reason}</p>}
       {group.differences && (
         <Alert color="red">
@@ -228,17 +236,6 @@ function GroupChange({ group }: { group: GroupForecast }) {
         </Alert>
       )}
       {group.alone && group.target && <p className="warn">{t('action.alone', { why: group.alone })}</p>}
-    </div>
-  )
-}
-
-/** Show the equivalent command to a user who may not run the action here. */
-function CommandFallback({ text }: { text: string }) {
-  const { t } = useI18n()
-  return (
-    <div>
-      <p>{t('action.command')}</p>
-      <ShellCommand text={text} />
     </div>
   )
 }

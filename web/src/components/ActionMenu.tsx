@@ -23,7 +23,7 @@ export function ActionMenu({ cluster, actions, permissions }: ActionMenuProps) {
   const { t } = useI18n()
   const [openAction, setOpenAction] = useState<Action>()
   const permitted = actions.filter((action) => permissions.operate && !action.adminOnly)
-  const adminActions = actions.filter((action) => action.adminOnly)
+  const adminActions = actions.filter((action) => permissions.operate && action.adminOnly)
   const primary = permitted[0] && PRIMARY_ACTIONS.includes(permitted[0].name) ? permitted[0] : undefined
   const secondary = permitted.filter((action) => action !== primary)
   return (
@@ -44,8 +44,13 @@ export function ActionMenu({ cluster, actions, permissions }: ActionMenuProps) {
             ))}
             {adminActions.length > 0 && <Menu.Label>{t('action.emergency')}</Menu.Label>}
             {adminActions.map((action) => (
-              <Menu.Item key={action.name} c="var(--bad)" onClick={() => setOpenAction(action)}>
+              <Menu.Item
+                key={`${action.name} ${action.spec.node}`}
+                c="var(--bad)"
+                onClick={() => setOpenAction(action)}
+              >
                 {t(`action.${action.name}`)}
+                {action.name === 'confirm' && `: ${action.spec.node}`}
               </Menu.Item>
             ))}
           </Menu.Dropdown>

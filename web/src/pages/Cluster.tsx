@@ -13,6 +13,7 @@ import { PageHeader } from '../components/PageHeader'
 import { Panel, PropertyList } from '../components/Panel'
 import { QuorumAlert } from '../components/QuorumAlert'
 import { RecentOperations } from '../components/RecentOperations'
+import { SitesPanel } from '../components/recovery/SitesPanel'
 import { ShellCommand } from '../components/ShellCommand'
 import { Clusters } from '../generated/hasys/manager/v1/manager_pb'
 import { Maintenance, Status } from '../generated/hasys/v1/api_pb'
@@ -53,6 +54,7 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
         }
       />
       <LeaderSummary cluster={cluster} />
+      {!unreachable && <SitesPanel cluster={cluster} />}
       <div className="tiles">
         <Panel title={t('cluster.groups')}>
           <ul className={classes.list}>

@@ -18,6 +18,7 @@ import { ProtectionChecklist } from '../components/ProtectionChecklist'
 import { QuorumAlert } from '../components/QuorumAlert'
 import { RecentOperations } from '../components/RecentOperations'
 import { ResourceFlow } from '../components/ResourceFlow'
+import { RepairPanel } from '../components/recovery/RepairPanel'
 import { ScheduledOperations } from '../components/ScheduledOperations'
 import { SilenceIndicator } from '../components/SilenceIndicator'
 import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
@@ -94,11 +95,15 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
         actions={
           !unreachable &&
           cluster.view?.quorum && (
-            <ActionMenu cluster={cluster} actions={getGroupActions(view)} permissions={permissions} />
+            <ActionMenu
+              cluster={cluster}
+              actions={getGroupActions(view, cluster.nodes)}
+              permissions={permissions}
+            />
           )
         }
       />
-      <QuorumAlert cluster={cluster} group={view.name} />
+      <QuorumAlert cluster={cluster} />
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
       <StatusSummary details={details} view={view} unreachable={unreachable} />
       <div className="tiles">
@@ -114,6 +119,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       {view.resources.map(
         ({ name, database }) => database && <DatabasePanel key={name} name={name} database={database} />,
       )}
+      <RepairPanel cluster={cluster} view={view} />
       <Panel
         title={t('group.flow')}
         aside={

@@ -10,6 +10,7 @@ import { NotFound } from '../components/NotFound'
 import { PageHeader } from '../components/PageHeader'
 import { Panel, PropertyList } from '../components/Panel'
 import { RoleBadge } from '../components/RoleBadge'
+import { QuarantinePanel } from '../components/recovery/Quarantine'
 import type { NodeView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
 import { getNodeActions } from '../state/actions'
@@ -101,6 +102,7 @@ function NodeContent({
           }}
         />
       </div>
+      <QuarantinePanel cluster={cluster} node={node.name} />
       <Panel title={t('group.events')} flush>
         <EventList events={events} />
       </Panel>

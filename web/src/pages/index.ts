@@ -80,6 +80,7 @@ export const PAGES: PageRoute[] = [
     help: 'configuration',
     page: lazyPage(() => import('./ClusterSettings')),
   },
+  { path: '/clusters/:cluster/recovery', help: 'recovery', page: lazyPage(() => import('./Recovery')) },
   { path: '/account', page: lazyPage(() => import('./Account')) },
   {
     path: '/clusters/:cluster/groups/:group/flow',

@@ -18,7 +18,7 @@ export interface Action {
    */
   readonly field?: 'node' | 'step' | 'role'
   readonly choices?: readonly string[]
-  /** True if only cluster administrators may run the action. Other users are shown the equivalent command. */
+  /** True if only cluster administrators may run the action. Other users request it as a task. */
   readonly adminOnly?: boolean
   /** Set if the action can be scheduled to start or end at a given time. */
   readonly time?: 'at' | 'until'
@@ -36,8 +36,11 @@ export const PRIMARY_ACTIONS: readonly string[] = [
   'undrain',
 ]
 
-/** Return the actions available for a group, with the most likely one first. */
-export function getGroupActions(view: GroupView): Action[] {
+/**
+ * Return the actions available for a group, with the most likely one first. `members` are the nodes of the
+ * cluster, whose state decides which emergency actions fit.
+ */
+export function getGroupActions(view: GroupView, members?: ReadonlyMap<string, NodeView>): Action[] {
   const group = view.name
   const otherNodes = Object.keys(view.nodes)
     .concat(Object.keys(view.hindered))
@@ -83,22 +86,41 @@ export function getGroupActions(view: GroupView): Action[] {
   if (!view.maintenance) actions.push({ name: 'maintenance', spec: { type: Type.StartMaintenance, group } })
   if (view.seats.length) actions.push({ name: 'rolling', spec: { type: Type.Restart, group } })
   actions.push({ name: 'stop', spec: { type: Type.Stop, group } })
-  if (otherNodes.length) {
-    const forced = { field: 'node', adminOnly: true, confirmationText: group } as const
-    actions.push({
-      ...forced,
-      name: 'force',
-      spec: { type: Type.Failover, group, force: true },
-      choices: otherNodes,
-    })
-    actions.push({
-      ...forced,
-      name: 'resolve',
-      spec: { type: Type.Resolve, group, role: 'active' },
-      choices: Object.keys(view.nodes).sort(),
-    })
+  return [...actions, ...getEmergencyActions(view, otherNodes, members)]
+}
+
+/** Return the actions that bypass the cooperation of a node. A lost or drained node cannot be their target. */
+function getEmergencyActions(
+  view: GroupView,
+  otherNodes: readonly string[],
+  members: ReadonlyMap<string, NodeView> = new Map(),
+): Action[] {
+  const group = view.name
+  const getState = (node: string) => members.get(node)?.state ?? ''
+  const nodes = Object.keys(view.nodes).sort()
+  const targets = otherNodes.filter((node) => !['Lost', 'Drained'].includes(getState(node)))
+  const lost = nodes.filter((node) => getState(node) === 'Lost')
+  const isDown = !view.active || !['Running', 'Degraded'].includes(view.phase)
+  const hasBrokenPath = nodes.some((node) => members.get(node)?.cut.length || members.get(node)?.lost.length)
+  const forced = { adminOnly: true, confirmationText: group } as const
+  const actions: Action[] = []
+  if (targets.length) {
+    const spec = { type: Type.Failover, group, force: true }
+    actions.push({ ...forced, name: 'force', spec, field: 'node', choices: targets })
   }
-  return actions
+  if (targets.length && (isDown || hasBrokenPath)) {
+    const spec = { type: Type.Resolve, group, role: 'active' }
+    actions.push({ ...forced, name: 'resolve', spec, field: 'node', choices: targets })
+  }
+  if (view.active && (isDown || hasBrokenPath) && targets.some((node) => view.nodes[node] === 'Standby')) {
+    const spec = { type: Type.Resolve, group, node: view.active, role: 'standby' }
+    actions.push({ ...forced, name: 'stepDown', spec })
+  }
+  return isDown ? [...actions, ...lost.map(getPowerOffAction)] : actions
+}
+
+function getPowerOffAction(node: string): Action {
+  return { name: 'confirm', spec: { type: Type.FenceConfirm, node }, adminOnly: true, confirmationText: node }
 }
 
 const DRILL_TIMEOUT_SECONDS = 1800n
@@ -135,13 +157,7 @@ export function getNodeActions(view: NodeView): Action[] {
       ? { name: 'endMaintenance', spec: { type: Type.EndMaintenance, node } }
       : { name: 'maintenance', spec: { type: Type.StartMaintenance, node } },
   ]
-  if (view.state === 'Lost')
-    actions.push({
-      name: 'confirm',
-      spec: { type: Type.FenceConfirm, node },
-      adminOnly: true,
-      confirmationText: node,
-    })
+  if (view.state === 'Lost') actions.push(getPowerOffAction(node))
   const processRoles = (view.figures?.own ?? [])
     .map((process) => process.role)
     .filter((role) => role !== 'supervisor')
@@ -165,27 +181,20 @@ export function setRiskAccepted(
   return isAccepted ? [...accepted, risk] : accepted.slice(0, accepted.indexOf(risk))
 }
 
-/** Return the command line that is equivalent to an operation. */
-export function toCommandLine(spec: OperationInit): string {
-  const { type, group = '', node = '', step = '', role = '', command = [], acceptLoss, acceptMixture } = spec
-  const acceptFlags = `${acceptLoss ? ' --accept-loss' : ''}${acceptMixture ? ' --accept-mixture' : ''}`
-  const commands: Partial<Record<Type, string>> = {
-    [Type.Switchover]: `switchover ${group}${node && ` --to ${node}`}`,
-    [Type.Start]: `start ${group}${node && ` --to ${node}`}`,
-    [Type.Stop]: `stop ${group}`,
-    [Type.Restart]: `restart ${group}`,
-    [Type.Pause]: `pause ${group}`,
-    [Type.Resume]: `resume ${group}`,
-    [Type.Retry]: `retry ${group} ${step}`,
-    [Type.Failover]: `failover ${group} --force${acceptFlags} --to ${node}`,
-    [Type.Resolve]: `resolve ${group} --node ${node} --role ${role}`,
-    [Type.StartMaintenance]: `maintenance on ${group ? `group/${group}` : `node/${node}`}`,
-    [Type.EndMaintenance]: `maintenance off ${group ? `group/${group}` : `node/${node}`}`,
-    [Type.Drain]: `drain ${node}`,
-    [Type.Undrain]: `undrain ${node}`,
-    [Type.FenceConfirm]: `fence-confirm ${node}`,
-    [Type.Run]: `${command.slice(1).join(' ')} --on ${node}`,
-    [Type.RestartProcess]: `node restart-process ${node} ${role}`,
+/** Return the arguments of the hasys command for an operation that only administrators may create. */
+export function toArguments(spec: OperationInit): string[] {
+  const { type, group = '', node = '', role = '', reason, acceptLoss, acceptMixture } = spec
+  const commands: Partial<Record<Type, string[]>> = {
+    // Without --yes, these two commands refuse to override the quorum if it is lost before they run.
+    [Type.Failover]: ['failover', group, '--force', '--to', node],
+    [Type.Resolve]: ['resolve', group, '--node', node, '--role', role],
+    [Type.FenceConfirm]: ['fence-confirm', node, '--yes'],
+    [Type.RestartProcess]: ['node', 'restart-process', node, role],
   }
-  return `hasys ${commands[type ?? Type.Unspecified] ?? ''}`.trim()
+  return [
+    ...(commands[type ?? Type.Unspecified] ?? []),
+    ...(acceptLoss ? ['--accept-loss'] : []),
+    ...(acceptMixture ? ['--accept-mixture'] : []),
+    ...(reason ? [`--reason=${reason}`] : []),
+  ]
 }

@@ -29,6 +29,7 @@ export function useUrlParam(name: string): [string, (value: string) => void] {
 const encode = encodeURIComponent
 export const clusterPath = (cluster: string) => `/clusters/${encode(cluster)}`
 export const clusterSettingsPath = (cluster: string) => `${clusterPath(cluster)}/settings`
+export const recoveryPath = (cluster: string) => `${clusterPath(cluster)}/recovery`
 export const groupPath = (cluster: string, group: string) => `${clusterPath(cluster)}/groups/${encode(group)}`
 export const nodePath = (cluster: string, node: string) => `${clusterPath(cluster)}/nodes/${encode(node)}`
 export const groupSettingsPath = (cluster: string, group: string) => `${groupPath(cluster, group)}/settings`

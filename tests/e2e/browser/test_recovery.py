@@ -1,0 +1,255 @@
+"""Test the recovery of groups, replicas and sites in the page, with an installed manager and a real client."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import tarfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+import pytest
+from playwright.sync_api import Browser, Locator, Page, expect
+
+from hasys.lab import database
+from hasys.lab.shell import until
+from tests.e2e.browser.conftest import UI_TIMEOUT_MS
+from tests.e2e.browser.navigation import visit
+from tests.e2e.browser.recovery import (
+    TASK_TIMEOUT_MS,
+    Approve,
+    authorize,
+    button,
+    confirm,
+    finish_task,
+    page_text,
+    rescue_group,
+)
+from tests.proofs import proves
+from tests.support.databases.restore import backed_up_database
+from tests.support.lab import manager as lab_manager
+from tests.support.lab.environment import PORT, VIP, lab_or_skip
+from tests.support.lab.instrumented import Cluster
+from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
+from tests.support.lab.replicated_directory import directory_workload
+from tests.support.lab.site_operations import all_follow_dr1, start_two_sites
+
+pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
+PASSWORD = "correct horse battery staple"
+OTHER = {"n1": "n2", "n2": "n1"}
+RIGHTS = pytest.mark.parametrize(("ceiling", "language"), [("admin", "en"), ("operator", "ko")])
+
+
+@dataclass
+class User:
+    """The manager's administrator at a browser, who has tasks approved if the ceiling is below ``admin``."""
+
+    page: Page
+    language: str
+    manager: lab_manager.Manager
+    cluster: Cluster
+    ceiling: str
+
+    def text(self, key: str, /, **values: str) -> str:
+        return page_text(self.language, key, **values)
+
+    def log_in(self, path: str) -> None:
+        """Log in with a session that has not confirmed its password yet, and open ``path``."""
+        self.page.goto(f"https://{self.manager.machine.address()}:{lab_manager.PORT}{path}")
+        self.page.locator("input[autocomplete=username]").fill("kim")
+        self.page.locator("input[type=password]").fill(PASSWORD)
+        self.page.keyboard.press("Enter")
+        expect(self.page.locator("input[type=password]")).to_have_count(0)
+
+    def approver(self, node: str) -> Approve | None:
+        def approve(code: str) -> None:
+            machine = self.cluster.machine(node)
+            machine.spawn(*self.cluster.command("approve", code, "--yes"))
+
+        return None if self.ceiling == "admin" else approve
+
+    def row(self, name: str) -> Locator:
+        return self.page.get_by_role("main").get_by_role("listitem", name=name, exact=True)
+
+    def open(self, row: str, key: str) -> Locator:
+        """Click a button in a row, and return the dialog that it opens."""
+        button(self.row(row), self.language, key).click(timeout=TASK_TIMEOUT_MS)
+        return self.page.get_by_role("dialog").first
+
+    def run(self, dialog: Locator, key: str, word: str = "", *, node: str) -> str:
+        """Submit a dialog, and return the text of the task after it has succeeded."""
+        if word:
+            confirm(dialog, self.language, word, key)
+        else:
+            button(dialog, self.language, key).click()
+        return finish_task(self.page, self.language, PASSWORD, self.approver(node))
+
+    def wait_for_query(self, result: Locator, node: str) -> None:
+        authorize(self.page, self.language, result, PASSWORD, self.approver(node))
+
+
+StartUser = Callable[[Cluster, str, str], User]
+
+
+@pytest.fixture
+def start_user(browser: Browser) -> Iterator[StartUser]:
+    """Yield a function that starts a manager with a ceiling, and a browser on the lab's client machine."""
+
+    def start(cluster: Cluster, ceiling: str, language: str) -> User:
+        manager = lab_manager.Manager(cluster, ceiling=ceiling)
+        program = cluster.lab.record.data / "chromium"
+        command = f"ip netns exec {cluster.lab.client.netns} {shutil.which('chromium-headless-shell')}"
+        program.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+        program.chmod(0o755)
+        client_browser = cleanup.enter_context(browser.browser_type.launch(executable_path=program))
+        page = client_browser.new_page(
+            ignore_https_errors=True, locale=language, timezone_id="Asia/Seoul", reduced_motion="reduce"
+        )
+        page.set_default_timeout(UI_TIMEOUT_MS)
+        expect.set_options(timeout=UI_TIMEOUT_MS)
+        return User(page, language, manager, cluster, ceiling)
+
+    with ExitStack() as cleanup:
+        yield start
+
+
+@proves("F4")
+@RIGHTS
+def test_group_is_rescued_after_the_manager_restarted_during_the_outage(
+    start_user: StartUser, ceiling: str, language: str
+) -> None:
+    with directory_workload() as shop:
+        cluster, active = shop.cluster, shop.wait_in_sync()
+        user, survivor = start_user(cluster, ceiling, language), OTHER[active]
+        user.manager.machine.kill("manager")
+        for member in ("w", active):
+            cluster.lab.power_off(member)
+        user.manager.restart()
+        before = len(shop.acknowledged())
+
+        user.log_in("/clusters/demo/groups/shop")
+        rescue_group(user.page, language, "shop", survivor, password=PASSWORD, approve=user.approver(survivor))
+        until(lambda: len(shop.acknowledged()) > before + 100, 30, "the client to be served again")
+        assert shop.missing(survivor) == set()
+
+        for member in ("w", active):
+            cluster.lab.power_on(member)
+        expect(user.page.get_by_text(user.text("recovery.allRespond"))).to_be_visible(timeout=TASK_TIMEOUT_MS)
+        assert shop.missing(shop.wait_in_sync(90)) == set()
+        assert "kim" in cluster.hasys("events", "shop", "--reason", "OathSworn")
+
+
+@proves("F4")
+@RIGHTS
+def test_forced_failover_needs_consent_to_the_loss_and_the_lost_files_can_be_downloaded(
+    start_user: StartUser, ceiling: str, language: str
+) -> None:
+    with directory_workload() as shop:
+        cluster, active = shop.cluster, shop.wait_in_sync()
+        user, stale = start_user(cluster, ceiling, language), OTHER[active]
+        page = user.page
+        cluster.lab.power_off(stale)
+        cluster.machine(active).run("sh", "-c", "echo invoice > /srv/only-here && sync /srv/only-here", timeout=60)
+        cluster.lab.power_off(active)
+        cluster.lab.power_on(stale)
+        cluster.wait(
+            lambda s: s["cluster"]["quorum"] and {n["name"]: n["state"] for n in s["nodes"]}[stale] == "Ready",
+            60,
+            "the outdated node to be ready",
+        )
+
+        user.log_in("/clusters/demo/groups/shop")
+        button(page.get_by_role("main"), language, "action.more").click()
+        page.get_by_role("menuitem", name=user.text("action.force"), exact=True).click()
+        dialog = page.get_by_role("dialog").first
+        expect(dialog).to_contain_text(user.text("action.needsConsent"))
+        expect(dialog).not_to_contain_text("--accept-loss")
+        dialog.get_by_label(user.text("action.type", word="shop")).fill("shop")
+        expect(button(dialog, language, "action.force")).to_be_disabled()
+        dialog.get_by_label(user.text("action.acceptLoss", node=stale)).check()
+        before = len(shop.acknowledged())
+        if ceiling == "admin":
+            button(dialog, language, "action.force").click()
+            user.wait_for_query(dialog.get_by_text(user.text("action.done"), exact=True), stale)
+            page.keyboard.press("Escape")
+        else:
+            user.run(dialog, "action.force", node=stale)
+        until(lambda: len(shop.acknowledged()) > before + 100, 30, "the client to be served again")
+
+        cluster.lab.power_on(active)
+        assert shop.wait_in_sync(90) == stale
+        button(user.row(user.text("quarantine.of", node=active)), language, "quarantine.list").click()
+        entry = page.get_by_role("listitem").filter(has=button(page, language, "quarantine.download")).first
+        user.wait_for_query(entry, stale)
+        entry_id = str(entry.get_attribute("aria-label"))
+        button(entry, language, "quarantine.download").click()
+        save = page.get_by_role("button", name=re.compile(r"\.tar\.gz"))
+        user.wait_for_query(save, stale)
+        with page.expect_download() as download:
+            save.click()
+        with tarfile.open(download.value.path()) as archive:
+            assert any(name.endswith("/only-here") for name in archive.getnames())
+        button(page.get_by_role("dialog"), language, "action.close").click()
+        user.run(user.open(entry_id, "quarantine.delete"), "quarantine.delete", entry_id, node=stale)
+        expect(user.row(entry_id)).to_have_count(0)
+
+        user.run(user.open("data", "repair.rebuild"), "repair.rebuild", active, node=stale)
+        assert shop.wait_in_sync() == stale
+        user.run(user.open("data", "repair.verify"), "repair.verify", node=stale)
+
+
+@pytest.mark.skipif(not database.version(), reason="needs Debian's PostgreSQL")
+def test_database_is_backed_up_restored_and_rebuilt(start_user: StartUser) -> None:
+    with backed_up_database("--full-every", "0s") as db:
+        user = start_user(db.cluster, "admin", "en")
+        user.log_in("/clusters/demo/groups/db")
+        user.run(user.open("db-server", "repair.backup"), "repair.backup", node="n1")
+        db.sql("insert into t values (1)")
+        (target,) = db.sql("select date_trunc('second', now() at time zone 'Asia/Seoul') + '2s'")
+        is_past = f"select now() at time zone 'Asia/Seoul' > '{target}'"
+        until(lambda: db.sql(is_past) == ["t"], 10, "the target time to pass")
+        db.sql("insert into t values (2)")
+
+        dialog = user.open("db-server", "repair.restore")
+        # A browser omits the seconds if they are zero.
+        dialog.locator("input[type=datetime-local]").fill(target.replace(" ", "T").removesuffix(":00"))
+        button(dialog, "en", "repair.prepare").click()
+        user.wait_for_query(dialog.get_by_text("last commit: "), "n1")
+        assert db.sql("select n from t order by n") == ["1", "2"]
+        user.run(dialog, "repair.restore", "db", node="n1")
+        assert db.sql("select n from t") == ["1"]
+
+        db.wait_for_standbys(1)
+        user.run(user.open("db-server", "repair.rebuild"), "repair.rebuild", "n2", node="n1")
+        db.wait_for_standbys(1)
+
+
+@RIGHTS
+def test_remote_site_takes_over_and_the_cluster_moves_back(start_user: StartUser, ceiling: str, language: str) -> None:
+    with lab_or_skip() as lab:
+        cluster = start_two_sites(lab)
+        user = start_user(cluster, ceiling, language)
+        page, first_site = user.page, user.text("quorum.first")
+        user.log_in("/")
+        expect(page.get_by_role("main")).to_contain_text(VIP)
+        expect(page.get_by_role("main")).not_to_contain_text(REMOTE_VIP)
+        for member in reversed(PRIMARY_SITE_MEMBERS):
+            lab.power_off(member)
+
+        visit(page, "/clusters/demo/recovery")
+        dialog = user.open("busan", "sites.takeover")
+        expect(button(page, language, "recovery.override")).to_have_count(0)
+        dialog.get_by_role("checkbox").check()
+        button(dialog, language, "sites.showLoss").click()
+        user.wait_for_query(dialog.get_by_role("status"), "dr1")
+        user.run(dialog, "sites.takeover", "demo", node="dr1")
+        lab.http_probe(REMOTE_VIP, PORT).wait_answer(30)
+
+        for member in PRIMARY_SITE_MEMBERS:
+            lab.power_on(member)
+        cluster.wait(all_follow_dr1, 90, "all members to follow dr1")
+        visit(page, "/clusters/demo")
+        user.run(user.open(first_site, "sites.move"), "sites.move", "demo", node="dr1")
+        lab.http_probe(VIP, PORT).wait_answer(30)
+        expect(user.row(first_site)).to_contain_text(user.text("sites.runs", names="web"))

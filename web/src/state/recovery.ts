@@ -1,0 +1,137 @@
+// Pure functions that decide which recovery actions fit the state of a cluster. The commands check again.
+import { durationMs } from '@bufbuild/protobuf/wkt'
+import type { GroupView, NodeView, ResourceView } from '../generated/hasys/v1/api_pb'
+import type { Group } from '../generated/hasys/v1/objects_pb'
+import type { Cluster } from './snapshot'
+
+type Members = Pick<Cluster, 'nodes' | 'view'>
+
+/** The time without contact after which `hasys site recover` needs no statement that the other sites are off. */
+const TAKEOVER_WAIT_MS = 600_000
+
+export const isResponding = (node: NodeView) => node.state !== 'Lost'
+
+/** Return the responding nodes that can run groups, optionally only those at one site. */
+export function getRespondingNodes(cluster: Pick<Cluster, 'nodes'>, site?: string): string[] {
+  return [...cluster.nodes.values()]
+    .filter((node) => isResponding(node) && node.role !== 'Witness' && (site ?? node.site) === node.site)
+    .map((node) => node.name)
+    .sort()
+}
+
+/** Return the node for a command that can run anywhere: `preferred` if it responds, or else any that does. */
+export function chooseCommandNode(cluster: Members, preferred = ''): string {
+  const nodes = getRespondingNodes(cluster)
+  return [preferred, cluster.view?.leader ?? ''].find((node) => nodes.includes(node)) ?? nodes[0] ?? ''
+}
+
+/** Return whether the group has a database, whose promotion needs a quorum except under a two-node policy. */
+export function needsQuorumToStart(cluster: Members, view: GroupView): boolean {
+  return !cluster.view?.policy && view.resources.some(({ kind }) => kind === 'PostgreSQL')
+}
+
+/** Return the nodes on which a quorum override can start a group. Another site needs a takeover instead. */
+export function getOverrideNodes(cluster: Members, view: GroupView, stored?: Group): string[] {
+  if (!cluster.view || cluster.view.quorum || view.heldBy || view.stopped) return []
+  if (needsQuorumToStart(cluster, view)) return []
+  return getRespondingNodes(cluster, cluster.view.home).filter(
+    (name) => stored?.spec?.nodes.some((node) => node.name === name) ?? true,
+  )
+}
+
+/** Return what the last record of a group says about the replicas on a node. */
+export function getRecordedReplicaState(
+  view: GroupView,
+  stored: Group | undefined,
+  node: string,
+): 'noReplica' | 'inSync' | 'outdated' | 'unknown' {
+  if (view.resources.length && !view.resources.some(isReplicated)) return 'noReplica'
+  if (!stored?.status) return 'unknown'
+  const members = Object.keys(stored.status.directories?.members ?? {})
+  const inSyncSets = Object.values(stored.status.copies)
+    .filter((record) => record.system)
+    .map((record) => [record.primary, record.partner])
+    .concat(members.length ? [members] : [])
+  if (!inSyncSets.length) return view.resources.length ? 'unknown' : 'noReplica'
+  return inSyncSets.every((nodes) => nodes.includes(node)) ? 'inSync' : 'outdated'
+}
+
+export function isReplicated({ kind }: ResourceView): boolean {
+  return kind === 'PostgreSQL' || kind === 'ReplicatedDirectory' || kind === 'ReplicatedVolume'
+}
+
+export interface Replica {
+  readonly node: string
+  readonly state: string
+  /** The reason why the replica is not in sync. */
+  readonly message: string
+  /** The age of the newest data on the replica, in milliseconds, if it is known. */
+  readonly lagMs?: number
+}
+
+/** Return the replicas of a database or a directory. */
+export function getReplicas(resource: ResourceView): Replica[] {
+  return [
+    ...resource.copies.map(({ node, state, why, age }) => ({
+      node,
+      state,
+      message: why,
+      lagMs: age && durationMs(age),
+    })),
+    ...(resource.database?.replicas ?? []).map(({ node, state, message, lag }) => ({
+      node,
+      state,
+      message,
+      lagMs: lag && (lag.time ? durationMs(lag.time) : 0),
+    })),
+  ]
+}
+
+/** Return the nodes whose replica can be rebuilt. That needs a working primary on another node. */
+export function getRebuildNodes(cluster: Members, view: GroupView, resource: ResourceView): string[] {
+  const replicas = getReplicas(resource)
+  const primary = replicas.find(({ node }) => node === view.active)
+  if (!cluster.view?.quorum || !['Primary', 'Writing'].includes(primary?.state ?? '')) return []
+  const responding = getRespondingNodes(cluster)
+  return replicas.map(({ node }) => node).filter((node) => node !== view.active && responding.includes(node))
+}
+
+export type SiteAction = 'move' | 'takeover' | 'yield'
+
+/** Return the action that fits a site now, if any. */
+export function getSiteAction(cluster: Members, site: string): SiteAction | undefined {
+  const view = cluster.view
+  if (!view) return undefined
+  const competitor = cluster.nodes.get(view.rival)
+  if (view.rival) return site === view.home || site === competitor?.site ? 'yield' : undefined
+  if (!getRespondingNodes(cluster, site).length) return undefined
+  const successor = cluster.nodes.get(view.heir)
+  if (successor) return isResponding(successor) ? undefined : 'takeover'
+  if (view.quorum) return site !== view.home || view.behind ? 'move' : undefined
+  return site !== view.home && !getRespondingNodes(cluster, view.home).length ? 'takeover' : undefined
+}
+
+/** Return whether a takeover needs the statement that the other sites are powered off. */
+export function needsPowerOffStatement({ view }: Members): boolean {
+  return Boolean(view?.heir) || !view?.silent || durationMs(view.silent) < TAKEOVER_WAIT_MS
+}
+
+/** Return the unreachable nodes at other sites for which a blocked group may be waiting. */
+export function getAwaitedRemoteNodes(cluster: Pick<Cluster, 'nodes' | 'view' | 'groups'>): string[] {
+  const { quorum, home, heir } = cluster.view ?? {}
+  if (!quorum || heir) return []
+  const blocked = [...cluster.groups.values()].flatMap(({ view }) =>
+    view?.phase === 'Blocked' && !view.stopped ? Object.keys(view.nodes) : [],
+  )
+  return [...cluster.nodes.values()]
+    .filter((node) => node.site !== home && !isResponding(node) && blocked.includes(node.name))
+    .map((node) => node.name)
+}
+
+/**
+ * Return whether the user may request a recovery task. The role comes from the manager, which knows it without
+ * a quorum too.
+ */
+export function mayRequestRecovery({ role, outdated }: Pick<Cluster, 'role' | 'outdated'>): boolean {
+  return !outdated && role !== '' && role !== 'Viewer'
+}
