@@ -232,7 +232,7 @@ overload: $(STAMP)  ## suite: the tests that saturate this machine or need it id
 	@$(BIN)/pytest -q -m exclusive $(KERNELS)
 
 deep: $(STAMP)  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
-	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient
+	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server
 	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 

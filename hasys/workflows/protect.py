@@ -77,6 +77,11 @@ async def select_nodes(cluster: Client, local_node: str, requested: Sequence[str
     return nodes
 
 
+async def list_protected_units(cluster: Client) -> set[str]:
+    """Return the systemd units that groups run."""
+    return {obj.systemd_unit.spec.unit for obj in (await cluster.list("SystemdUnit")).objects}
+
+
 async def check_not_protected(cluster: Client, unit: str, group: str = "", database: str = "") -> None:
     """Raise :class:`Refused` if a group already runs the unit, or already has the name ``group``.
 

@@ -47,6 +47,7 @@ def test_list_shows_created_and_deleted_groups_while_the_user_types(page: Page, 
 
 def test_form_keeps_its_input_during_a_switchover(page: Page, cluster: Cluster) -> None:
     visit(page, "/clusters/demo/settings")
+    page.get_by_text("Advanced:").click()
     page.get_by_label("Leader fallback").fill("426ms")
     cluster.wait_redundant("web")
     cluster.hasys("switchover", "web")

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 
 import pytest
 from playwright.sync_api import Page, expect
 
-from hasys.lab.cluster import address_manifest, group_manifest
+from hasys.lab.cluster import CommandFailed, address_manifest, application_manifest, group_manifest
 from tests.e2e.browser.navigation import visit
+from tests.e2e.browser.protecting import finish_task
+from tests.e2e.browser.rights import SetCeiling
 from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster
 from tests.support.messages import english
@@ -18,21 +21,37 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 @proves("F12")
 def test_wizard_creates_a_service_that_runs_and_can_be_moved(page: Page, cluster: Cluster) -> None:
-    visit(page, "/new")
-    page.get_by_label("Name").fill("notes")
-    page.get_by_text("Program", exact=True).click()
+    visit(page, "/new?way=questions")
+    page.get_by_label("Display name").fill("메모")
+    expect(page.get_by_label("Technical name")).to_have_value("memo")
+    review = page.get_by_role("button", name="Review and save")
+    page.get_by_label("Command").fill("slep infinity")
+    for address, error in (
+        ("10.77.0.100/24", "Group web already has this address"),
+        ("10.77.0.150", english("format.prefix_missing", text="'10.77.0.150'", address="10.77.0.150", length=24)),
+    ):
+        page.get_by_label("Virtual IP").fill(address)
+        review.click()
+        expect(page.get_by_role("alert")).to_contain_text(f"Virtual IP memo-ip \u203a Address: {error}")
+    page.get_by_label("Virtual IP").fill("10.77.0.150/24")
+    review.click()
+    expect(page.get_by_role("dialog")).to_contain_text("n2 has no executable program \u201cslep\u201d")
+    expect(page.get_by_role("button", name="Save", exact=True)).to_be_disabled()
+    page.get_by_role("button", name="Continue editing").click()
     page.get_by_label("Command").fill("sleep infinity")
-    page.get_by_label("Address").fill("10.77.0.150")
-    page.get_by_role("button", name="Review and save").click()
-    expect(
-        page.get_by_text(english("format.prefix_missing", text="'10.77.0.150'", address="10.77.0.150", length=24)).first
-    ).to_be_visible()
-    page.get_by_label("Address").fill("10.77.0.150/24")
-    page.get_by_role("button", name="Review and save").click()
+    review.click()
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_text(re.compile("The service is running on n[12]"))).to_be_visible()
     expect(page.get_by_role("button", name="Switch over")).to_be_visible()
-    cluster.wait_running("notes")
+    cluster.wait_running("memo")
+
+    page.get_by_role("navigation").get_by_role("link", name="메모").click()
+    expect(page.get_by_role("heading", level=1, name="메모")).to_be_visible()
+    visit(page, "/clusters/demo/groups/memo/settings?tab=remove")
+    page.get_by_role("button", name="Delete group").click()
+    page.get_by_role("dialog").get_by_role("textbox").fill("memo")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("navigation").get_by_role("link", name="메모")).to_have_count(0)
 
 
 @proves("F11")
@@ -54,23 +73,71 @@ def test_dependency_editor_rejects_a_cycle_and_removes_an_edge_without_restart(p
 
 
 @proves("F12")
-def test_editor_role_gets_a_command_for_cluster_settings_and_sees_it_applied(page: Page, cluster: Cluster) -> None:
-    role = "apiVersion: hasys/v1\nkind: Access\nmetadata: {{name: demo}}\nspec: {{person: demo, role: {}}}\n"
-    cluster.apply(role.format("Editor"))
-    try:
-        visit(page, "/clusters/demo/settings")
-        field = page.get_by_label("Leader fallback")
-        before = field.input_value()
-        field.fill("425ms")
-        page.get_by_role("button", name="Review and save").click()
-        command = page.get_by_role("dialog").locator("pre")
-        expect(command).to_contain_text("leaderFallback: 425ms")
-        cluster.apply(command.inner_text().partition("'END'\n")[2].removesuffix("END"))
-        expect(page.get_by_text("0 unsaved changes")).to_be_visible()
-        page.get_by_role("button", name="Revert in form").first.click()
-        expect(field).to_have_value(before)
-    finally:
-        cluster.apply(role.format("Administrator"))
+def test_editor_saves_cluster_settings_with_one_approval(page: Page, cluster: Cluster, set_ceiling: SetCeiling) -> None:
+    set_ceiling("editor")
+    original = cluster.hasys("get", "cluster", "demo", "-o", "yaml")
+    visit(page, "/clusters/demo/settings")
+    page.get_by_text("Advanced:").click()
+    field = page.get_by_label("Leader fallback")
+    before = field.input_value()
+    field.fill("425ms")
+    request_approval(page)
+    finish_task(page, "en", lambda code: cluster.hasys("approve", code, "--yes"))
+    expect(page.get_by_text("0 unsaved changes")).to_be_visible()
+    assert "leaderFallback: 425ms" in cluster.hasys("get", "cluster", "demo", "-o", "yaml")
+    page.get_by_role("button", name="Revert in form").first.click()
+    expect(field).to_have_value(before)
+    cluster.apply(re.sub(r".*resourceVersion.*\n", "", original))
+
+
+def request_approval(page: Page) -> None:
+    page.get_by_role("button", name="Review and save").click()
+    page.get_by_role("button", name="Request approval").click()
+
+
+@pytest.mark.deep
+def test_approved_command_change_is_refused_after_a_typo_or_a_concurrent_change(
+    page: Page, cluster: Cluster, set_ceiling: SetCeiling
+) -> None:
+    def approve(code: str) -> None:
+        with suppress(CommandFailed):  # The dialog shows the outcome.
+            cluster.hasys("approve", code, "--yes")
+
+    def change_command(command: str) -> None:
+        page.locator("[data-id=job-app]").click()
+        page.get_by_label("Command", exact=False).fill(command)
+        page.get_by_role("button", name="Done").click()
+        request_approval(page)
+
+    def apply_job(seconds: str) -> None:
+        job = group_manifest("job") + address_manifest("10.77.0.151/24", "job-ip", "job")
+        cluster.apply(job + application_manifest(["sleep", seconds], "job-app", "job"))
+
+    apply_job("1000")
+    set_ceiling("editor")
+    visit(page, "/clusters/demo/groups/job/flow")
+    change_command("slep 2000")
+    assert "n1 has no executable program 'slep'" in finish_task(page, "en", approve, "Failed")
+    change_command("sleep 2000")
+    expect(page.locator("[data-task-state=WaitingForApproval]")).to_be_visible()
+    apply_job("3000")
+    assert "Application/job-app was changed" in finish_task(page, "en", approve, "Failed")
+    page.get_by_role("button", name="Discard").click()
+    expect(page.get_by_text("0 unsaved changes")).to_be_visible()
+    change_command("sleep 4000")
+    finish_task(page, "en", approve)
+    assert "4000" in cluster.hasys("get", "application", "job-app", "-o", "yaml")
+    cluster.hasys("delete", "group", "job")
+
+
+def test_error_opens_the_tab_that_has_the_field(page: Page) -> None:
+    visit(page, "/clusters/demo/groups/web/settings?tab=failover")
+    page.get_by_text("Advanced:").click()
+    page.get_by_label("Time allowed for stopping").fill("soon")
+    page.get_by_role("tab", name="General").click()
+    page.get_by_role("button", name="Review and save").click()
+    expect(page.get_by_role("alert")).to_contain_text("Group web \u203a Failover \u203a Time allowed for stopping: ")
+    expect(page.get_by_label("Time allowed for stopping")).to_be_visible()
 
 
 @proves("F5")
@@ -90,25 +157,14 @@ def test_acknowledged_problem_needs_no_attention_until_it_is_withdrawn(page: Pag
     expect(page.get_by_role("main").get_by_role("button", name="Acknowledge")).to_be_visible()
 
 
-def test_module_form_prints_an_install_command_and_shows_the_resulting_group(page: Page, cluster: Cluster) -> None:
+def test_module_form_reports_a_missing_answer_and_a_taken_address(page: Page) -> None:
     visit(page, "/new?way=module")
     page.get_by_placeholder("Select a module").click()
     page.get_by_role("option", name="MariaDB or MySQL").click()
-    preview = page.get_by_role("button", name="Preview")
+    page.get_by_role("radio", name="n1").check()
+    preview = page.get_by_role("button", name="Show the proposal")
     preview.click()
     expect(page.get_by_text(english("module_parameter.required"))).to_be_visible()
-    page.get_by_label("Virtual IP (an unused address)").fill("10.77.0.120/24")
+    page.get_by_label("Virtual IP (an unused address)").fill("10.77.0.100/24")
     preview.click()
-    expect(page.get_by_text("hasys module install mariadb --group mariadb --node n1 --node n2")).to_be_visible()
-    page.get_by_label("Service name").fill("mariadb.service")
-    page.get_by_label("Data directory").fill("/var/lib/mysql")
-    page.get_by_label("Socket path").fill("/run/mysqld/mysqld.sock")
-    page.get_by_label("Port", exact=True).fill("3306")
-    page.get_by_label("Configuration directory", exact=True).fill("/etc/mysql")
-    preview.click()
-    expect(page.get_by_text("systemctl disable --now mariadb.service")).to_be_visible()
-    page.get_by_role("button", name="Review and save").click()
-    expect(page.get_by_text("mariadb-data Replicated directory")).to_be_visible()
-    page.keyboard.press("Escape")
-    cluster.apply(group_manifest("mariadb") + address_manifest("10.77.0.120/24", "mariadb-ip", "mariadb"))
-    expect(page.get_by_text(re.compile("The service is running on n[12]"))).to_be_visible()
+    expect(page.get_by_text("Group web already has this address")).to_be_visible()

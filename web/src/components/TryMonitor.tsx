@@ -9,7 +9,7 @@ import { Manifests } from '../generated/hasys/manager/v1/manager_pb'
 import { Nodes } from '../generated/hasys/v1/api_pb'
 import type { MonitorSpec } from '../generated/hasys/v1/monitors_pb'
 import { useI18n } from '../i18n/format'
-import { CodeBlock } from './CodeBlock'
+import { useTasks } from '../state/tasks'
 import { Health } from './Health'
 
 interface TryMonitorProps {
@@ -33,10 +33,24 @@ class PermissionDeniedError extends Error {}
 
 export function TryMonitor({ cluster, group, name, nodes, manifest }: TryMonitorProps) {
   const { t } = useI18n()
+  const tasks = useTasks(cluster)
   const mutation = useMutation({
     mutationFn: async (): Promise<CheckResult[]> => {
       const spec = manifest && (await parseMonitorSpec(manifest))
-      return Promise.all(nodes.map((node) => runCheck(cluster, { node, group, name, spec })))
+      try {
+        return await Promise.all(nodes.map((node) => runCheck(cluster, { node, group, name, spec })))
+      } catch (error) {
+        if (!(error instanceof PermissionDeniedError)) throw error
+      }
+      const monitor = manifest ? ['-f', '-'] : [name, `--group=${group}`]
+      const title = t('monitorTest.task', { name })
+      await tasks.run({
+        node: nodes[0] ?? '',
+        title,
+        arguments: ['try', ...monitor],
+        input: manifest && JSON.stringify(manifest),
+      })
+      return [] // The task's dialog shows the result.
     },
   })
   return (
@@ -61,14 +75,10 @@ export function TryMonitor({ cluster, group, name, nodes, manifest }: TryMonitor
           </li>
         ))}
       </ul>
-      {mutation.error instanceof PermissionDeniedError ? (
-        <CodeBlock description={t('monitorTest.denied')} text={mutation.error.message} />
-      ) : (
-        mutation.error && (
-          <p className="warn small" role="alert">
-            {mutation.error.message}
-          </p>
-        )
+      {mutation.error && (
+        <p className="warn small" role="alert">
+          {mutation.error.message}
+        </p>
       )}
     </div>
   )
@@ -92,7 +102,7 @@ interface CheckRequest {
 
 /**
  * Run the check on one node. An unreachable node yields a result, not an exception. If the user lacks
- * permission, throw `PermissionDeniedError` with the equivalent command.
+ * permission, throw `PermissionDeniedError`.
  */
 async function runCheck(cluster: string, request: CheckRequest): Promise<CheckResult> {
   try {
@@ -102,9 +112,7 @@ async function runCheck(cluster: string, request: CheckRequest): Promise<CheckRe
     if (!(error instanceof ApiError)) throw error
     const faults = error.refusal?.faults?.faults ?? []
     if (error.code === 'denied' || faults.some((fault) => fault.code === 'AdministratorOnly'))
-      throw new PermissionDeniedError(
-        request.spec ? 'hasys try -f FILE' : `hasys try ${request.name} -g ${request.group}`,
-      )
+      throw new PermissionDeniedError()
     const errorMessage = faults.map((fault) => `${fault.field}: ${fault.message}`).join('; ') || error.message
     return { node: request.node, error: errorMessage, detail: '', refused: true }
   }

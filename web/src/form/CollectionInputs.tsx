@@ -7,22 +7,18 @@ import {
   TagsInput,
   TextInput,
 } from '@mantine/core'
-import IconPlus from '@tabler/icons-react/icons/IconPlus'
 import IconX from '@tabler/icons-react/icons/IconX'
 import { useState } from 'react'
 import { useI18n } from '../i18n/format'
 import { useForm } from './context'
 import classes from './Fields.module.css'
-import { useFieldLabels } from './labels'
 import { joinCommand, splitCommand } from './manifests'
-import { type InputProps, ScalarInput, useInputProps } from './ScalarInput'
-import { getFields } from './schema'
+import { type InputProps, useInputProps } from './ScalarInput'
 
-/** Render a list field. A command is entered as in a shell, and each message gets its own row. */
+/** Render a list of simple values. A command is entered as in a shell. */
 export function ListInput({ field, path, data = [], onChange }: InputProps) {
   const inputProps = useInputProps({ field, path })
   const { getSuggestions, faults } = useForm()
-  if (field.message) return <MessageListInput field={field} path={path} data={data} onChange={onChange} />
   if (field.name === 'command' || /^spec\.(start|stop|status)$/.test(path))
     return <CommandInput field={field} path={path} data={data} onChange={onChange} />
   const itemError = [...faults].find(([faultPath]) => faultPath.startsWith(`${path}[`))?.[1]
@@ -47,7 +43,9 @@ function CommandInput({ field, path, data, onChange }: InputProps) {
   const inputProps = useInputProps({ field, path })
   const { t } = useI18n()
   const { canEditCommands } = useForm()
-  const [text, setText] = useState(() => joinCommand(data))
+  const [typed, setText] = useState(() => joinCommand(data))
+  // The typed text keeps its spacing and quotes, unless an undo has replaced the command.
+  const text = joinCommand(splitCommand(typed)) === joinCommand(data) ? typed : joinCommand(data)
   const argv = splitCommand(text)
   return (
     <TextInput
@@ -55,8 +53,7 @@ function CommandInput({ field, path, data, onChange }: InputProps) {
       label={field.name === 'command' ? t('settings.command') : inputProps.label}
       description={
         <>
-          {inputProps.description}{' '}
-          {!canEditCommands && <b className="warn">{t('settings.commandsDenied')}</b>}
+          {inputProps.description} {!canEditCommands && t('settings.commandsNeedApproval')}
         </>
       }
       value={text}
@@ -66,55 +63,12 @@ function CommandInput({ field, path, data, onChange }: InputProps) {
       spellCheck={false}
       onChange={(event) => {
         setText(event.currentTarget.value)
-        onChange(path, splitCommand(event.currentTarget.value))
+        const words = splitCommand(event.currentTarget.value)
+        onChange(path, words.length || field.rule.required ? words : undefined)
       }}
       inputWrapperOrder={['label', 'description', 'input', 'error']}
       aria-description={argv.join(', ')}
     />
-  )
-}
-
-function MessageListInput({ field, path, data, onChange }: InputProps) {
-  const { t } = useI18n()
-  const { getLabel } = useFieldLabels()
-  const { faults } = useForm()
-  const itemFields = field.message ? getFields(field.message) : []
-  return (
-    <fieldset className={classes.part}>
-      <legend>{getLabel(field.name)}</legend>
-      {data.map((item: object, index: number) => (
-        // biome-ignore lint/suspicious/noArrayIndexKey: the items have no identity other than their index
-        <div className={classes.line} key={index}>
-          {itemFields.map((itemField) => (
-            <ScalarInput
-              key={itemField.name}
-              field={itemField}
-              path={`${path}[${index}].${itemField.name}`}
-              data={(item as Record<string, unknown>)[itemField.name]}
-              onChange={onChange}
-            />
-          ))}
-          <ActionIcon
-            variant="subtle"
-            color="gray"
-            size={36}
-            aria-label={t('settings.remove')}
-            onClick={() => onChange(`${path}[${index}]`, undefined)}
-          >
-            <IconX size={18} />
-          </ActionIcon>
-        </div>
-      ))}
-      {faults.get(path) && <Input.Error>{faults.get(path)}</Input.Error>}
-      <Button
-        variant="default"
-        size="compact-sm"
-        leftSection={<IconPlus size={14} />}
-        onClick={() => onChange(`${path}[${data.length}]`, {})}
-      >
-        {t('settings.add')}
-      </Button>
-    </fieldset>
   )
 }
 

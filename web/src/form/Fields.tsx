@@ -1,11 +1,12 @@
 // Form fields for any message of the schema. This module has no knowledge of specific kinds.
 import type { DescMessage } from '@bufbuild/protobuf'
-import { Select, Switch } from '@mantine/core'
+import { Button, Input, Select, Switch } from '@mantine/core'
 import { useState } from 'react'
 import { useI18n } from '../i18n/format'
 import { ListInput, MapInput, PerNodeInput } from './CollectionInputs'
 import { useForm } from './context'
 import classes from './Fields.module.css'
+import { GroupNodesInput } from './GroupNodesInput'
 import { useFieldLabels } from './labels'
 import type { FieldData } from './manifests'
 import { ScalarInput } from './ScalarInput'
@@ -19,6 +20,36 @@ interface FieldsProps {
   onChange: (path: string, value: FieldData) => void
   /** The fields that are shown elsewhere on the page. */
   omit?: readonly string[]
+}
+
+/** The fields that few users need. They are under Advanced even if they have no default value. */
+const RARELY_USED = new Set([
+  'after',
+  'bothMayWrite',
+  'checkInterval',
+  'encoding',
+  'env',
+  'gates',
+  'joinLimit',
+  'onStartFailure',
+  'options',
+  'rebootFailedNode',
+  'remoteSynchronous',
+  'runsIn',
+  'standby',
+  'timing',
+  'wayIn',
+  'on',
+  'fromBackup',
+])
+
+function isRarelyUsed(kind: string, { name }: Field): boolean {
+  if (kind === 'Fencing') return name === 'nodes'
+  return (
+    RARELY_USED.has(name) ||
+    (name === 'restart' && kind !== 'Monitor') ||
+    (name === 'nodes' && kind !== 'Group')
+  )
 }
 
 export function Fields({ message, path, data, onChange, omit = [] }: FieldsProps) {
@@ -41,10 +72,9 @@ export function Fields({ message, path, data, onChange, omit = [] }: FieldsProps
   // Computed once, so that a field does not move while the user types in it.
   // The profile of a Cluster determines its other fields.
   const [defaulted] = useState(() => findDefaultedFields(kind === 'Cluster' ? [] : visible, data))
-  const [advanced, basic] = [
-    visible.filter((field) => defaulted.has(field.name)),
-    visible.filter((field) => !defaulted.has(field.name)),
-  ]
+  const advanced = visible.filter((field) => defaulted.has(field.name) || isRarelyUsed(kind, field))
+  const basic = visible.filter((field) => !advanced.includes(field))
+  const hasFault = (field: Field) => [...faults.keys()].some((key) => key.startsWith(`${path}.${field.name}`))
   const renderField = (field: Field) => (
     <FieldInput
       key={field.name}
@@ -66,13 +96,12 @@ export function Fields({ message, path, data, onChange, omit = [] }: FieldsProps
       ))}
       {basic.map(renderField)}
       {advanced.length > 0 && (
-        <details
-          className={classes.more}
-          open={advanced.some((field) => faults.has(`${path}.${field.name}`)) || undefined}
-        >
+        <details className={classes.more} open={advanced.some(hasFault) || undefined}>
           <summary>
             {t('settings.more')}{' '}
-            <span className="quiet">{advanced.map((field) => getLabel(field.name)).join(', ')}</span>
+            <span className="quiet">
+              {advanced.map((field) => getLabel(kind, `${path}.${field.name}`)).join(', ')}
+            </span>
           </summary>
           <div className={classes.fields}>{advanced.map(renderField)}</div>
         </details>
@@ -105,12 +134,48 @@ interface FieldInputProps {
 function FieldInput({ field, path, data, onChange }: FieldInputProps) {
   if (field.cardinality === 'map')
     return <MapInput field={field} path={path} data={data} onChange={onChange} />
+  if (field.cardinality === 'list' && field.message)
+    return <MessageList field={field} message={field.message} path={path} data={data} onChange={onChange} />
   if (field.cardinality === 'list')
     return <ListInput field={field} path={path} data={data} onChange={onChange} />
   if (!field.message) return <ScalarInput field={field} path={path} data={data} onChange={onChange} />
   if (isPerNode(field.message))
     return <PerNodeInput field={field} path={path} data={data} onChange={onChange} />
   return <NestedMessage field={field} message={field.message} path={path} data={data} onChange={onChange} />
+}
+
+/** Render a list of messages, such as the servers of a load balancer. */
+function MessageList({ message, path, data = [], onChange }: FieldInputProps & { message: DescMessage }) {
+  const { t } = useI18n()
+  const { kind, faults } = useForm()
+  const { getLabel } = useFieldLabels()
+  if (kind === 'Group' && path === 'spec.nodes') return <GroupNodesInput data={data} onChange={onChange} />
+  return (
+    <>
+      {data.map((item: FieldData, index: number) => (
+        // biome-ignore lint/suspicious/noArrayIndexKey: the items have no identity other than their index
+        <fieldset className={classes.part} key={index}>
+          <legend>{`${getLabel(kind, path)} ${index + 1}`}</legend>
+          <Fields message={message} path={`${path}[${index}]`} data={item} onChange={onChange} />
+          <Button
+            size="compact-sm"
+            color="red"
+            variant="subtle"
+            onClick={() => onChange(`${path}[${index}]`, undefined)}
+          >
+            {t('settings.remove')}
+          </Button>
+        </fieldset>
+      ))}
+      <Input.Wrapper label={data.length ? undefined : getLabel(kind, path)} error={faults.get(path)}>
+        <div>
+          <Button variant="default" size="compact-sm" onClick={() => onChange(`${path}[${data.length}]`, {})}>
+            {t('settings.add')}
+          </Button>
+        </div>
+      </Input.Wrapper>
+    </>
+  )
 }
 
 /** Render a nested message. An optional one has a switch. */
@@ -121,10 +186,10 @@ function NestedMessage({ field, message, path, data, onChange }: FieldInputProps
   return (
     <fieldset className={classes.part}>
       {alwaysPresent ? (
-        <legend>{getLabel(field.name)}</legend>
+        <legend>{getLabel(kind, path)}</legend>
       ) : (
         <Switch
-          label={getLabel(field.name)}
+          label={getLabel(kind, path)}
           description={getDescription(kind, path)}
           checked={data !== undefined}
           error={faults.get(path)}
@@ -179,7 +244,10 @@ function UnionInput({ union, message, path, data, onChange, selected }: UnionInp
       <Select
         label={t('settings.alternative')}
         description={field && getDescription(kind, `${path}.${field.name}`)}
-        data={fields.map((option) => ({ value: option.name, label: getLabel(option.name) }))}
+        data={fields.map((option) => ({
+          value: option.name,
+          label: getLabel(kind, `${path}.${option.name}`),
+        }))}
         value={selected ?? null}
         onChange={select}
         allowDeselect={false}

@@ -6,6 +6,7 @@ import { Panel } from '../components/Panel'
 import { Manifests } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import { serializeManifests } from './draft'
+import { useFaultTexts } from './faults'
 import type { Manifest } from './manifests'
 
 const DEBOUNCE_MS = 400
@@ -13,6 +14,7 @@ const DEBOUNCE_MS = 400
 /** Show the settings as a manifest, to be kept in Git or applied manually. */
 export function ManifestPreview({ items }: { items: readonly Manifest[] }) {
   const { t } = useI18n()
+  const { describeFault } = useFaultTexts()
   const [text, setText] = useState(() => serializeManifests(items))
   useEffect(() => {
     const timer = setTimeout(() => setText(serializeManifests(items)), DEBOUNCE_MS)
@@ -31,7 +33,7 @@ export function ManifestPreview({ items }: { items: readonly Manifest[] }) {
       {error && <p className="warn">{error.message}</p>}
       {faults.map(({ fault, line }) => (
         <p key={`${line} ${fault?.field}`} className="warn small">
-          {fault?.key?.name} {fault?.field}: {fault?.message}
+          {fault && describeFault(fault)}
         </p>
       ))}
       {data?.yaml && <CodeBlock description={t('settings.manifestHint')} text={data.yaml} />}

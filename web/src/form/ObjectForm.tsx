@@ -1,12 +1,14 @@
 import { TextInput } from '@mantine/core'
 import type { InventoryResponse } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
+import { DISPLAY_NAME_LABEL } from '../state/displayName'
 import { FormContext } from './context'
 import type { Draft } from './draft'
 import { Fields } from './Fields'
-import { getManifestKey, type Manifest, withValue } from './manifests'
-import type { Faults } from './Review'
-import { RESTARTABLE_KINDS, SPECS } from './schema'
+import type { Faults } from './faults'
+import { getManifestKey, getValueAt, type Manifest, withValue } from './manifests'
+import { MAX_DISPLAY_NAME_LENGTH, withDisplayName } from './names'
+import { findField, getFields, RESTARTABLE_KINDS, SPECS, STEP_KINDS } from './schema'
 import { findNodesMissing, useSuggestions } from './suggestions'
 import { summarizeManifest } from './summary'
 
@@ -23,9 +25,11 @@ export interface ObjectFormProps {
   members: readonly string[]
   inventories: readonly InventoryResponse[]
   canEditCommands: boolean
+  /** Restricts the form to the fields of the message at a path, or to some of them. */
+  section?: { path: string; fields?: readonly string[] }
 }
 
-/** Render all settings of one object, with a summary of their combined effect. */
+/** Render all settings of one object with a summary of their combined effect, or only one section. */
 export function ObjectForm({
   draft,
   manifest,
@@ -34,10 +38,12 @@ export function ObjectForm({
   members,
   inventories,
   canEditCommands,
+  section,
 }: ObjectFormProps) {
   const { t } = useI18n()
   const getSuggestions = useSuggestions(manifest, draft.items, members, inventories)
-  const message = SPECS.get(manifest.kind)
+  const path = section?.path ?? 'spec'
+  const message = path === 'spec' ? SPECS.get(manifest.kind) : findField(manifest.kind, path)?.message
   const stored = draft.original?.some((other) => getManifestKey(other) === getManifestKey(manifest)) ?? false
   const objectFaults = faults.get(getManifestKey(manifest)) ?? new Map<string, string>()
   const group = draft.items.find((other) => other.kind === 'Group')
@@ -53,16 +59,19 @@ export function ObjectForm({
         faults: objectFaults,
         getSuggestions,
         findNodesMissing: (path, value) => findNodesMissing(manifest.kind, path, value, nodes, inventories),
+        members,
+        isFarm: group?.spec.mode === 'Farm',
         nodes,
         stored,
         canEditCommands,
       }}
     >
       <div className="stack">
+        {STEP_KINDS.includes(manifest.kind) && <DisplayNameInput manifest={manifest} onChange={onChange} />}
         {!KINDS_WITH_FIXED_NAME.includes(manifest.kind) && !stored && (
           <TextInput
-            label={t('settings.name')}
-            description={t('settings.nameHint')}
+            label={t('settings.technicalName')}
+            description={t('settings.technicalNameHint')}
             value={manifest.metadata.name}
             onChange={(event) =>
               onChange({
@@ -76,25 +85,55 @@ export function ObjectForm({
             spellCheck={false}
           />
         )}
-        {generalFaults.map(([path, text]) => (
-          <p key={path} className="warn" role="alert">
-            {text}
-          </p>
-        ))}
+        {!section &&
+          generalFaults.map(([path, text]) => (
+            <p key={path} className="warn" role="alert">
+              {text}
+            </p>
+          ))}
         <Fields
           message={message}
-          path="spec"
-          data={manifest.spec}
+          path={path}
+          data={getValueAt(manifest, path)}
           onChange={(path, value) => onChange(syncRestartSpec(withValue(manifest, path, value), draft.items))}
-          omit={getHiddenFields(manifest)}
+          omit={
+            section?.fields
+              ? getFields(message)
+                  .map(({ name }) => name)
+                  .filter((name) => !section.fields?.includes(name))
+              : getHiddenFields(manifest)
+          }
         />
-        <ul className="quiet small" aria-live="polite" aria-label={t('settings.summary')}>
-          {summarizeManifest(manifest, t).map((text) => (
-            <li key={text}>{text}</li>
-          ))}
-        </ul>
+        {!section && <Summary manifest={manifest} />}
       </div>
     </FormContext.Provider>
+  )
+}
+
+/** Describe the combined effect of an object's settings. */
+export function Summary({ manifest }: { manifest: Manifest }) {
+  const { t } = useI18n()
+  return (
+    <ul className="quiet small" aria-live="polite" aria-label={t('settings.summary')}>
+      {summarizeManifest(manifest, t).map((text) => (
+        <li key={text}>{text}</li>
+      ))}
+    </ul>
+  )
+}
+
+export function DisplayNameInput({ manifest, onChange }: Pick<ObjectFormProps, 'manifest' | 'onChange'>) {
+  const { t } = useI18n()
+  return (
+    <TextInput
+      label={t('settings.displayName')}
+      description={t('settings.displayNameHint')}
+      placeholder={manifest.metadata.name}
+      value={manifest.metadata.labels?.[DISPLAY_NAME_LABEL] ?? ''}
+      maxLength={MAX_DISPLAY_NAME_LENGTH}
+      onChange={(event) => onChange(withDisplayName(manifest, event.currentTarget.value))}
+      autoComplete="off"
+    />
   )
 }
 
@@ -112,6 +151,5 @@ function syncRestartSpec(manifest: Manifest, items: readonly Manifest[]): Manife
 }
 
 function getHiddenFields({ kind, spec }: Manifest): string[] {
-  if (kind === 'Group') return ['mode'] // Only one mode works, so there is nothing to choose.
   return kind === 'Monitor' && spec.action !== 'Restart' ? ['restart'] : []
 }

@@ -5,6 +5,8 @@ import { useFieldLabels } from './labels'
 import type { FieldData } from './manifests'
 import type { Field } from './schema'
 
+const TIMING_PROFILES = ['default', 'fast', 'wan']
+
 export interface InputProps {
   field: Field
   path: string
@@ -23,13 +25,16 @@ export function useInputProps({ field, path }: Pick<InputProps, 'field' | 'path'
   const fault = faults.get(path)
   const limits = [
     getDescription(kind, path),
-    rule.hasMinimum && rule.hasMaximum && field.valueType === 'number' && `${rule.minimum} – ${rule.maximum}`,
-    rule.maxDuration && `${rule.minDuration || '0s'} – ${rule.maxDuration}`,
+    rule.hasMinimum &&
+      rule.hasMaximum &&
+      field.valueType === 'number' &&
+      t('settings.range', { from: rule.minimum, to: rule.maximum }),
+    rule.maxDuration && t('settings.range', { from: rule.minDuration || '0s', to: rule.maxDuration }),
     rule.immutable && t(stored ? 'settings.fixed' : 'settings.never'),
   ]
   return {
-    label: getLabel(field.name),
-    description: limits.filter(Boolean).join(' · ') || undefined,
+    label: getLabel(kind, path),
+    description: limits.filter(Boolean).join(' ') || undefined,
     error: fault,
     withAsterisk: rule.required,
     disabled: stored && rule.immutable,
@@ -40,7 +45,7 @@ export function useInputProps({ field, path }: Pick<InputProps, 'field' | 'path'
 export function ScalarInput({ field, path, data, onChange }: InputProps) {
   const inputProps = useInputProps({ field, path })
   const { t } = useI18n()
-  const { getSuggestions, findNodesMissing } = useForm()
+  const { kind, getSuggestions, findNodesMissing } = useForm()
   const { getChoiceLabel } = useFieldLabels()
   const defaultValue = field.rule.defaultValue
   if (field.valueType === 'truth') {
@@ -53,14 +58,15 @@ export function ScalarInput({ field, path, data, onChange }: InputProps) {
       />
     )
   }
-  if (field.valueType === 'choice')
+  const choices = kind === 'Cluster' && field.name === 'profile' ? TIMING_PROFILES : field.choices
+  if (choices.length > 0)
     return (
       <Select
         {...inputProps}
-        data={field.choices
+        data={choices
           .filter((option) => option !== 'Unspecified')
           .map((option) => ({ value: option, label: getChoiceLabel(option) }))}
-        value={data ?? (defaultValue || field.choices[0])}
+        value={data ?? (defaultValue || choices[0])}
         onChange={(value) => value && onChange(path, value)}
         allowDeselect={false}
       />

@@ -9,6 +9,10 @@ export interface FormState {
   readonly getSuggestions: (path: string) => readonly string[]
   /** Return the nodes of the group that do not have the item that a field names. */
   readonly findNodesMissing: (path: string, value: string) => readonly string[]
+  /** The nodes of the cluster that can run groups. */
+  readonly members: readonly string[]
+  /** True if the group runs on all of its nodes at once. */
+  readonly isFarm: boolean
   /** The nodes that may run the group. */
   readonly nodes: readonly string[]
   /** True if the object is already stored, so that its immutable fields cannot be edited. */
@@ -22,6 +26,8 @@ export const FormContext = createContext<FormState>({
   faults: new Map(),
   getSuggestions: () => [],
   findNodesMissing: () => [],
+  members: [],
+  isFarm: false,
   nodes: [],
   stored: false,
   canEditCommands: true,

@@ -137,8 +137,7 @@ export class EditConflictError extends Error {}
 export async function saveDraft(draft: Draft, objects: readonly Object$[]): Promise<ApplyResponse> {
   if (draft.isNew) return rpc(Resources.method.apply, { objects: [...objects] }, draft.cluster)
   for (let attempt = 1; ; attempt++) {
-    const current = await fetchStoredObjects(draft.cluster, draft.group)
-    if (diffManifests(draft.original ?? [], current.manifests).length) throw new EditConflictError()
+    const current = await fetchIfUnchanged(draft)
     try {
       const request = {
         objects: objects.map((object) => withResourceVersion(object, current.objects)),
@@ -157,6 +156,31 @@ export async function saveDraft(draft: Draft, objects: readonly Object$[]): Prom
       // Status updates also increase an object's version, so a conflict need not mean that a user changed it.
       if (!(error instanceof ApiError && error.code === 'conflict') || attempt === MAX_ATTEMPTS) throw error
     }
+  }
+}
+
+async function fetchIfUnchanged(draft: Draft): Promise<StoredObjects> {
+  const current = await fetchStoredObjects(draft.cluster, draft.group)
+  if (diffManifests(draft.original ?? [], current.manifests).length) throw new EditConflictError()
+  return current
+}
+
+/**
+ * Return the command that saves a draft. It may be approved much later, so it carries the original objects
+ * and repeats the check for concurrent changes. Throw `EditConflictError` if there already is one.
+ */
+export async function buildSaveTask(draft: Draft, yaml: string, checksPrograms: boolean) {
+  if (!draft.isNew) await fetchIfUnchanged(draft)
+  const original = serializeManifests(draft.original ?? [])
+  const base = original && (await rpc(Manifests.method.read, { text: original })).yaml
+  return {
+    arguments: [
+      ...['apply', '-f', '-', '--base', 'base.yaml'],
+      ...(draft.isNew ? [] : ['--prune']),
+      ...(checksPrograms ? ['--check-programs'] : []),
+    ],
+    input: yaml,
+    files: { 'base.yaml': new TextEncoder().encode(base) },
   }
 }
 

@@ -23,6 +23,13 @@ export function createManifest(
   return { apiVersion: 'hasys/v1', kind, metadata: group ? { name, group } : { name }, spec }
 }
 
+/** Return the object with a label. An empty value removes the label. */
+export function withLabel(manifest: Manifest, key: string, value: string): Manifest {
+  const { labels: { [key]: _, ...others } = {}, ...metadata } = manifest.metadata
+  const labels = value ? { ...others, [key]: value } : others
+  return { ...manifest, metadata: Object.keys(labels).length ? { ...metadata, labels } : metadata }
+}
+
 export const getManifestKey = ({ kind, metadata }: Manifest) => `${kind}/${metadata.name}`
 
 /** Return `base` if it is unused, or else `base` with the lowest numeric suffix that makes it unique. */

@@ -107,3 +107,17 @@ export const STEP_KINDS = [...new Set([...MENU_ORDER, ...findKindsWith('onStartF
 
 /** The kinds that are restarted in place. */
 export const RESTARTABLE_KINDS = findKindsWith('restart').filter((kind) => STEP_KINDS.includes(kind))
+
+/** Return the field at a path of a kind's manifest, such as spec.nodes[0].priority. */
+export function findField(kind: string, path: string): Field | undefined {
+  let message = path.startsWith('spec.') ? SPECS.get(kind) : undefined
+  let field: Field | undefined
+  for (const part of path
+    .replace(/\[\d*\]/g, '')
+    .split('.')
+    .slice(1)) {
+    field = message && getFields(message).find(({ name }) => name === part)
+    message = field?.message
+  }
+  return field
+}

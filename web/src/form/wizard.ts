@@ -1,16 +1,23 @@
 // Pure functions that turn the answers of the wizard into the manifests of a protected service.
 import { createManifest, type Manifest, splitCommand } from './manifests'
+import { withDisplayName } from './names'
 
 export interface WizardAnswers {
   name: string
+  displayName: string
   /** The nodes, with the preferred one first. */
   nodes: readonly string[]
   /** The address with its prefix length, such as 192.0.2.100/24, or empty for none. */
   address: string
-  serviceType: 'unit' | 'program' | 'database'
+  serviceType: 'program' | 'unit' | 'database' | 'dataOnly'
   unit: string
   command: string
-  /** A disk that all nodes can access, or empty for none. */
+  storage: 'noData' | 'directory' | 'sharedDisk'
+  /** The directory to replicate from the first node. */
+  directory: string
+  /** True in a cluster whose two nodes both keep serving while their link is down. */
+  bothMayWrite: boolean
+  /** A disk that all nodes can access. */
   device: string
   mountPoint: string
   checkType: 'none' | 'http' | 'tcp'
@@ -20,11 +27,15 @@ export interface WizardAnswers {
 
 export const DEFAULT_ANSWERS: WizardAnswers = {
   name: '',
+  displayName: '',
   nodes: [],
   address: '',
-  serviceType: 'unit',
+  serviceType: 'program',
   unit: '',
   command: '',
+  storage: 'noData',
+  directory: '',
+  bothMayWrite: false,
   device: '',
   mountPoint: '',
   checkType: 'none',
@@ -39,15 +50,26 @@ export const DEFAULT_ANSWERS: WizardAnswers = {
 export function buildManifests(answers: WizardAnswers): Manifest[] {
   const { name } = answers
   const nodes = answers.nodes.map((node, index) => ({ name: node, priority: Math.max(0, 100 - 50 * index) }))
-  const manifests = [createManifest('Group', name, { nodes })]
+  const manifests = [withDisplayName(createManifest('Group', name, { nodes }), answers.displayName)]
   const add = (kind: string, suffix: string, spec: Record<string, unknown>) => {
     manifests.push(createManifest(kind, `${name}-${suffix}`, spec, name))
     return `${name}-${suffix}`
   }
   const after: string[] = []
   if (answers.address) after.push(add('VirtualIP', 'ip', { address: answers.address }))
-  if (answers.device)
+  if (answers.storage === 'directory') {
+    const writers = answers.bothMayWrite ? { bothMayWrite: true } : {}
+    after.push(
+      add('ReplicatedDirectory', 'data', {
+        path: answers.directory,
+        firstCopy: answers.nodes[0],
+        ...writers,
+      }),
+    )
+  }
+  if (answers.storage === 'sharedDisk')
     after.push(add('SharedDisk', 'disk', { device: answers.device, mountPoint: answers.mountPoint }))
+  if (answers.serviceType === 'dataOnly') return manifests
   const order = after.length ? { after } : {}
   const server =
     answers.serviceType === 'unit'

@@ -13,13 +13,16 @@ import { PageHeader } from '../components/PageHeader'
 import { type Draft, useDraft } from '../form/draft'
 import { removeStep, replaceStep, withAfter, wouldCreateCycle } from '../form/effects'
 import { createInitialValue } from '../form/Fields'
+import type { Faults } from '../form/faults'
 import { createManifest, findUnusedName, getManifestKey, type Manifest } from '../form/manifests'
+import { getEligibleNodes } from '../form/nodes'
 import { ObjectForm } from '../form/ObjectForm'
-import { type Faults, Review } from '../form/Review'
+import { Review } from '../form/Review'
 import { SPECS, STEP_KINDS } from '../form/schema'
 import { useInventories } from '../form/suggestions'
 import { useI18n } from '../i18n/format'
 import { findCriticalPath } from '../state/criticalPath'
+import { displayName } from '../state/displayName'
 import { useCluster } from '../state/liveStore'
 import { usePermissions } from '../state/permissions'
 import { groupPath, groupSettingsPath } from '../state/url'
@@ -58,10 +61,8 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
   const permissions = usePermissions(id, name)
   const draft = useDraft(id, name)
   const [faults, setFaults] = useState<Faults>(new Map())
-  const [editedName, setEditedName] = useState('')
-  const members = [...(cluster?.nodes.values() ?? [])]
-    .filter((node) => node.role !== 'Witness')
-    .map((node) => node.name)
+  const [editedName, setEditedName] = useState<string>()
+  const members = getEligibleNodes(cluster)
   const inventories = useInventories(id, members)
   const view = cluster?.groups.get(name)?.view
   const startDurations = useStartDurations(id, name)
@@ -93,7 +94,7 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
     <div className="stack">
       <PageHeader
         cluster={cluster}
-        title={t('flow.title', { name })}
+        title={t('flow.title', { name: displayName(name, cluster.groups.get(name)?.labels) })}
         actions={
           <div className="row wrap">
             <ActionIcon
@@ -154,7 +155,7 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
       <Review draft={draft} active={view?.active ?? ''} onFaults={setFaults} />
       <Drawer
         opened={edited !== undefined}
-        onClose={() => setEditedName('')}
+        onClose={() => setEditedName(undefined)}
         position="right"
         size="lg"
         title={
@@ -176,12 +177,12 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
                 variant="subtle"
                 onClick={() => {
                   draft.set(removeStep(edited.metadata.name, draft.items))
-                  setEditedName('')
+                  setEditedName(undefined)
                 }}
               >
                 {t('settings.remove')}
               </Button>
-              <Button onClick={() => setEditedName('')}>{t('flow.done')}</Button>
+              <Button onClick={() => setEditedName(undefined)}>{t('flow.done')}</Button>
             </div>
           </div>
         )}
@@ -228,7 +229,7 @@ function Canvas({ draft, faults, states, startDurations, criticalPath, onOpen }:
         draggable: false,
         deletable: false,
         data: {
-          name,
+          name: displayName(name, step.metadata.labels),
           kind: step.kind,
           state: states.get(name) ?? '',
           startDuration: startDurations.get(name),

@@ -1,23 +1,25 @@
 import { Alert, Button } from '@mantine/core'
 import IconSitemap from '@tabler/icons-react/icons/IconSitemap'
-import { useState } from 'react'
 import { Link } from 'wouter'
-import { DeleteGroup } from '../components/DeleteGroup'
 import { NotFound } from '../components/NotFound'
 import { PageHeader } from '../components/PageHeader'
 import { Panel } from '../components/Panel'
-import { ChangeHistory } from '../form/ChangeHistory'
 import { useDraft } from '../form/draft'
+import type { Faults } from '../form/faults'
 import { ManifestPreview } from '../form/ManifestPreview'
-import { ObjectForm } from '../form/ObjectForm'
-import { type Faults, Review } from '../form/Review'
+import type { Manifest } from '../form/manifests'
+import { getEligibleNodes } from '../form/nodes'
+import { DisplayNameInput, ObjectForm, type ObjectFormProps, Summary } from '../form/ObjectForm'
 import { useInventories } from '../form/suggestions'
 import { useI18n } from '../i18n/format'
+import { displayName } from '../state/displayName'
 import { useCluster } from '../state/liveStore'
 import { usePermissions } from '../state/permissions'
 import { flowPath, groupPath } from '../state/url'
+import { ModuleSettings } from './settings/ModuleSettings'
 import { MonitorSettings } from './settings/MonitorSettings'
-import classes from './settings/Settings.module.css'
+import { RemoveGroup } from './settings/RemoveGroup'
+import { type SettingsTab, SettingsTabs } from './settings/SettingsTabs'
 
 /** Render the settings of a group and its monitors. Its resources are edited in the flow editor. */
 export default function GroupSettings({ cluster: id, group: name }: { cluster: string; group: string }) {
@@ -25,21 +27,70 @@ export default function GroupSettings({ cluster: id, group: name }: { cluster: s
   const cluster = useCluster(id)
   const permissions = usePermissions(id, name)
   const draft = useDraft(id, name)
-  const [faults, setFaults] = useState<Faults>(new Map())
-  const members = [...(cluster?.nodes.values() ?? [])]
-    .filter((node) => node.role !== 'Witness')
-    .map((node) => node.name)
+  const members = getEligibleNodes(cluster)
   const inventories = useInventories(id, members)
   const group = draft.items.find((item) => item.kind === 'Group')
   if (!cluster || (draft.original && !group)) return <NotFound name={name} />
-  const formProps = { draft, faults, members, inventories, canEditCommands: permissions.administer }
+  const active = cluster.groups.get(name)?.view?.active ?? ''
+  const formProps = { draft, members, inventories, canEditCommands: permissions.administer }
+  const getTabs = (manifest: Manifest): SettingsTab[] => {
+    const renderSection = (title: string, faults: Faults, section: ObjectFormProps['section']) => (
+      <Panel title={t(`settings.${title}`)}>
+        <ObjectForm {...formProps} {...{ manifest, faults, section }} onChange={draft.put} />
+      </Panel>
+    )
+    const isFarm = manifest.spec.mode === 'Farm'
+    const tabs: (SettingsTab | false)[] = [
+      {
+        name: 'general',
+        fields: /^Group (metadata|spec\.(nodes|needs|farm))/,
+        render: (faults) => (
+          <>
+            <Panel title={t('settings.name')}>
+              <DisplayNameInput manifest={manifest} onChange={draft.put} />
+            </Panel>
+            {renderSection('nodes', faults, { path: 'spec', fields: isFarm ? ['nodes', 'farm'] : ['nodes'] })}
+            {renderSection('dependencies', faults, { path: 'spec', fields: ['needs'] })}
+            <p className="quiet small">{t('settings.resourcesHint')}</p>
+          </>
+        ),
+      },
+      {
+        name: 'failover',
+        fields: /^Group spec\.(failover|network)/,
+        render: (faults) => (
+          <>
+            {renderSection('afterFailure', faults, { path: 'spec.failover' })}
+            {renderSection('network', faults, { path: 'spec.network' })}
+          </>
+        ),
+      },
+      {
+        name: 'monitors',
+        fields: /^Monitor /,
+        render: (faults) => <MonitorSettings formProps={{ ...formProps, faults }} active={active} />,
+      },
+      {
+        name: 'drills',
+        fields: /^Group spec\.drill/,
+        render: (faults) => renderSection('tab_drills', faults, { path: 'spec', fields: ['drill'] }),
+      },
+      !!manifest.spec.module?.name && {
+        name: 'module',
+        render: () => <ModuleSettings cluster={cluster} draft={draft} group={manifest} />,
+      },
+      { name: 'manifest', render: () => <ManifestPreview items={draft.items} /> },
+      { name: 'remove', render: () => <RemoveGroup cluster={cluster} draft={draft} /> },
+    ]
+    return tabs.filter((tab) => tab !== false)
+  }
   return (
     <div className="stack">
       <PageHeader
         cluster={cluster}
-        title={t('settings.title', { name })}
+        title={t('settings.title', { name: displayName(name, cluster.groups.get(name)?.labels) })}
         actions={
-          <div className="row">
+          <div className="row wrap">
             <Button
               component={Link}
               href={flowPath(id, name)}
@@ -56,24 +107,16 @@ export default function GroupSettings({ cluster: id, group: name }: { cluster: s
       />
       {draft.error && <Alert color="red">{draft.error}</Alert>}
       {group && (
-        <div className={classes.columns}>
-          <div className="stack">
-            <Panel title={t('settings.group')}>
-              <ObjectForm {...formProps} manifest={group} onChange={(next) => draft.put(next)} />
+        <SettingsTabs
+          draft={draft}
+          active={active}
+          tabs={getTabs(group)}
+          aside={
+            <Panel title={t('settings.summary')}>
+              <Summary manifest={group} />
             </Panel>
-            <MonitorSettings formProps={formProps} active={cluster.groups.get(name)?.view?.active ?? ''} />
-            <Review
-              draft={draft}
-              active={cluster.groups.get(name)?.view?.active ?? ''}
-              onFaults={setFaults}
-            />
-          </div>
-          <div className="stack">
-            <ManifestPreview items={draft.items} />
-            <ChangeHistory draft={draft} />
-            <DeleteGroup cluster={id} name={name} allowed={permissions.edit} />
-          </div>
-        </div>
+          }
+        />
       )}
     </div>
   )

@@ -5,10 +5,11 @@ import { useSnapshot } from '../state/liveStore'
 import { useUrlParam } from '../state/url'
 import { ImportForm } from './new/ImportForm'
 import { ModuleForm } from './new/ModuleForm'
+import { ProtectForm } from './new/ProtectForm'
 import { Wizard } from './new/Wizard'
 
 /**
- * Create a protected service with the wizard, from a module, or from the configuration of another product.
+ * Protect a running service, or create one from a module, with the wizard, or from the configuration of another product.
  */
 export default function NewService() {
   const { t } = useI18n()
@@ -29,12 +30,20 @@ export default function NewService() {
           allowDeselect={false}
         />
       )}
-      <Tabs value={tab || 'questions'} onChange={(next) => setTab(next === 'questions' ? '' : (next ?? ''))}>
+      <Tabs
+        keepMounted={false}
+        value={tab || 'running'}
+        onChange={(next) => setTab(next === 'running' ? '' : (next ?? ''))}
+      >
         <Tabs.List mb="md">
-          <Tabs.Tab value="questions">{t('new.questions')}</Tabs.Tab>
+          <Tabs.Tab value="running">{t('protect.tab')}</Tabs.Tab>
           <Tabs.Tab value="module">{t('new.modules')}</Tabs.Tab>
+          <Tabs.Tab value="questions">{t('new.questions')}</Tabs.Tab>
           <Tabs.Tab value="import">{t('new.import')}</Tabs.Tab>
         </Tabs.List>
+        <Tabs.Panel value="running">
+          <ProtectForm key={cluster.id} cluster={cluster} />
+        </Tabs.Panel>
         <Tabs.Panel value="questions">
           <Wizard key={cluster.id} cluster={cluster} />
         </Tabs.Panel>

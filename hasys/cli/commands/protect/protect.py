@@ -65,7 +65,7 @@ class _Request:
 
 @click.command()
 @click.argument("unit", required=False)
-@click.option("--list", "list_only", is_flag=True, help="Only list the running services of this server.")
+@click.option("--list", "list_only", is_flag=True, help="Only list this server's unprotected services.")
 @click.option("--address", default="", metavar="ADDRESS", help="Unused address for the clients, such as 192.0.2.120.")
 @site_address_option
 @click.option("--group", default="", metavar="NAME", help="Name of the group. Default: the name of the service.")
@@ -111,7 +111,8 @@ def protect(
     if os.geteuid() != 0:
         raise Refused(msg("volume_step.root_required", "this command requires root; run it as root or with sudo"))
     if list_only:
-        proposal.print_candidates(list_candidates(), output)
+        protected = run_with_client(workflow.list_protected_units)
+        proposal.print_candidates([item for item in list_candidates() if item.unit not in protected], output)
         return
     if unit is None:
         raise click.UsageError(msg("protect.unit_required", "name the service; 'hasys protect --list' lists them"))

@@ -5,6 +5,7 @@ import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import { useI18n } from '../../i18n/format'
 import { getGroupActions } from '../../state/actions'
+import { displayName } from '../../state/displayName'
 import { getGroupCondition } from '../../state/health'
 import { usePermissions } from '../../state/permissions'
 import type { Cluster } from '../../state/snapshot'
@@ -25,7 +26,10 @@ function CreatedGroup({ cluster, name }: { cluster: Cluster; name: string }) {
     .filter((message) => message && !reason.includes(message))
   const switchoverActions = view ? getGroupActions(view).filter((action) => action.name === 'switchover') : []
   return (
-    <Panel title={name} aside={view && <Health condition={getGroupCondition(view)} />}>
+    <Panel
+      title={displayName(name, view?.labels)}
+      aside={view && <Health condition={getGroupCondition(view)} />}
+    >
       <div className="stack" aria-live="polite">
         <p>{view?.active ? t('new.runs', { node: view.active }) : t('new.starting')}</p>
         {[reason, ...new Set(messages)].filter(Boolean).map((text) => (

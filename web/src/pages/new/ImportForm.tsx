@@ -1,17 +1,20 @@
-import { Alert, Button, FileButton, MultiSelect, Textarea, TextInput } from '@mantine/core'
+import { Alert, Button, FileButton, MultiSelect, Textarea } from '@mantine/core'
 import { useMutation, useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { rpc } from '../../api/client'
 import { Panel } from '../../components/Panel'
 import { createNewDraft } from '../../form/draft'
+import { useFaultTexts } from '../../form/faults'
 import type { Manifest } from '../../form/manifests'
+import { NameFields, useGroupNames } from '../../form/NameFields'
+import { withDisplayName } from '../../form/names'
+import { getEligibleNodes } from '../../form/nodes'
 import { Review } from '../../form/Review'
 import { detectProduct } from '../../form/wizard'
 import { Manifests } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
 import { CreatedGroups } from './CreatedGroups'
-import { getEligibleNodes } from './Wizard'
 
 const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)', fontSize: 13 } }
 
@@ -23,12 +26,13 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const [text, setText] = useState('')
   const [nodes, setNodes] = useState(getEligibleNodes(cluster))
-  const [group, setGroup] = useState('')
+  const names = useGroupNames(cluster, 'ha-group')
+  const { describeFault } = useFaultTexts()
   const [yaml, setYaml] = useState('')
   const [createdGroups, setCreatedGroups] = useState<string[]>([])
   const product = detectProduct(text)
   const translation = useMutation({
-    mutationFn: () => rpc(Manifests.method.translate, { text, product, nodes, group }),
+    mutationFn: () => rpc(Manifests.method.translate, { text, product, nodes, group: names.name }),
     onSuccess: (response) => setYaml(response.manifest?.yaml ?? ''),
   })
   const parsed = useQuery({
@@ -37,9 +41,15 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
     enabled: yaml.trim() !== '',
     retry: false,
   })
-  const items: Manifest[] = parsed.data?.json ? JSON.parse(parsed.data.json) : []
+  const imported: Manifest[] = parsed.data?.json ? JSON.parse(parsed.data.json) : []
+  const items = imported.map((item) =>
+    item.kind === 'Group' && item.metadata.name === names.name && names.displayName
+      ? withDisplayName(item, names.displayName)
+      : item,
+  )
   const groups = items.filter((item) => item.kind === 'Group').map((item) => item.metadata.name)
-  const taken = groups.filter((name) => cluster.groups.has(name))
+  const [existing] = useState(cluster.groups) // The groups that this form creates are not conflicts.
+  const taken = groups.filter((name) => existing.has(name))
   if (createdGroups.length) return <CreatedGroups cluster={cluster} groups={createdGroups} />
   return (
     <div className="stack">
@@ -74,15 +84,7 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
             value={nodes}
             onChange={setNodes}
           />
-          {text && product === 'hasys-v5' && (
-            <TextInput
-              label={t('settings.name')}
-              description={t('settings.nameHint')}
-              placeholder="ha-group"
-              value={group}
-              onChange={(event) => setGroup(event.currentTarget.value.trim().toLowerCase())}
-            />
-          )}
+          {text && product === 'hasys-v5' && <NameFields names={names} />}
           {translation.error && <Alert color="red">{translation.error.message}</Alert>}
           <Button
             onClick={() => translation.mutate()}
@@ -112,7 +114,7 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
             {parsed.error && <p className="warn">{parsed.error.message}</p>}
             {parsed.data?.faults.map(({ line, fault }) => (
               <p key={`${line} ${fault?.field}`} className="warn small">
-                {t('new.line', { line })}: {fault?.field} {fault?.message}
+                {t('new.line', { line })}: {fault && describeFault(fault)}
               </p>
             ))}
             {taken.length > 0 && <p className="warn">{t('new.takenNames', { names: taken.join(', ') })}</p>}

@@ -1,87 +1,35 @@
-import { Alert, Button, MultiSelect, Select, Switch, TextInput } from '@mantine/core'
-import { useMutation, useQuery } from '@tanstack/react-query'
+import { Select } from '@mantine/core'
 import { useState } from 'react'
+import { useLocation } from 'wouter'
 import { rpc } from '../../api/client'
-import { CodeBlock } from '../../components/CodeBlock'
 import { Panel } from '../../components/Panel'
-import { WaitForGroups } from '../../components/WaitForGroups'
-import { createNewDraft } from '../../form/draft'
-import type { Manifest } from '../../form/manifests'
-import { Review } from '../../form/Review'
-import {
-  Manifests,
-  type Module,
-  Modules as ModuleService,
-  type Question,
-} from '../../generated/hasys/manager/v1/manager_pb'
+import { findAddressOwner } from '../../form/faults'
+import { splitCommand } from '../../form/manifests'
+import { NameFields, useGroupNames } from '../../form/NameFields'
+import { type Module, Modules } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
-import { usePermissions } from '../../state/permissions'
 import type { Cluster } from '../../state/snapshot'
-import { CreatedGroups } from './CreatedGroups'
-import { getEligibleNodes } from './Wizard'
+import { groupPath } from '../../state/url'
+import {
+  type Answers,
+  GroupedQuestions,
+  getActiveQuestions,
+  useModules,
+  useModuleText,
+} from './ModuleQuestions'
+import { ARCHIVE_FILE, ModuleUpload, useModuleUpload } from './ModuleUpload'
+import { getGroupNodes, SourceNodeField, StandbyNodesField } from './NodeFields'
+import { ProposalSteps } from './ProposalSteps'
+import { type SiteAddresses, SiteAddressFields, toSiteOptions } from './SiteAddressFields'
 
-type Answers = Record<string, string>
-
-/** Return whether a question applies, given the answers so far. This mirrors hasys/modules/definition.py. */
-const isQuestionActive = (question: Question, answers: Answers) =>
-  Object.entries(question.when).every(([name, expected]) =>
-    expected === '*' ? !!answers[name] : expected.split(',').includes(answers[name] ?? ''),
-  )
-
-/** Return the initial answers for a module. An address that was entered for another module is kept. */
-const getInitialAnswers = (module: Module | undefined, answers: Answers): Answers =>
-  Object.fromEntries(
-    module?.questions.map((question) => [
-      question.name,
-      (question.type === 'address' && answers[question.name]) || (question.found ? '' : question.default),
-    ]) ?? [],
-  )
-
-/**
- * Let the user pick a module and answer its questions, then show the command that protects the service, and
- * finally its start.
- */
+/** Let the user pick or upload a module, and install it. */
 export function ModuleForm({ cluster }: { cluster: Cluster }) {
-  const { t, language } = useI18n()
+  const { t } = useI18n()
+  const localize = useModuleText()
+  const modules = useModules()
+  const upload = useModuleUpload()
   const [name, setName] = useState<string | null>(null)
-  const [answers, setAnswers] = useState<Answers>({})
-  const [nodes, setNodes] = useState(getEligibleNodes(cluster))
-  const [group, setGroup] = useState('')
-  const [createdGroup, setCreatedGroup] = useState('')
-  const modulesQuery = useQuery({ queryKey: ['modules'], queryFn: () => rpc(ModuleService.method.list, {}) })
-  const modules = modulesQuery.data?.modules ?? []
-  const module = modules.find((candidate) => candidate.name === name)
-  const generation = useMutation({
-    mutationFn: async () => {
-      const generated = await rpc(ModuleService.method.make, { module: name ?? '', group, nodes, answers })
-      const parsed = generated.text ? await rpc(Manifests.method.read, { text: generated.text }) : undefined
-      return { generated, items: parsed?.json ? (JSON.parse(parsed.json) as Manifest[]) : [] }
-    },
-  })
-  const pickLanguage = (texts: Record<string, string>) => texts[language] ?? texts.en ?? ''
-  const selectModule = (next: string | null) => {
-    const selected = modules.find((candidate) => candidate.name === next)
-    setName(next)
-    if (!group || group === name) setGroup(next ?? '')
-    setAnswers(getInitialAnswers(selected, answers))
-    generation.reset()
-  }
-  const permissions = usePermissions(cluster.id)
-  const generated = generation.data?.generated
-  const taken = cluster.groups.has(group)
-  if (createdGroup)
-    return (
-      <>
-        <CreatedGroups cluster={cluster} groups={[createdGroup]} />
-        {generated && pickLanguage(generated.notes) && (
-          <p className="small">{pickLanguage(generated.notes)}</p>
-        )}
-      </>
-    )
-  const setAnswer = (question: string, answer: string) => {
-    setAnswers({ ...answers, [question]: answer })
-    generation.reset()
-  }
+  const module = upload.module ?? modules.find((candidate) => candidate.name === name)
   return (
     <div className="stack">
       <Panel title={t('new.module')}>
@@ -89,136 +37,107 @@ export function ModuleForm({ cluster }: { cluster: Cluster }) {
           <Select
             aria-label={t('new.module')}
             placeholder={t('new.moduleNone')}
-            data={modules.map((option) => ({ value: option.name, label: pickLanguage(option.title) }))}
-            value={name}
-            onChange={selectModule}
+            data={modules.map((option) => ({ value: option.name, label: localize(option.title) }))}
+            value={upload.module ? null : name}
+            onChange={(next) => {
+              setName(next)
+              upload.reading.reset()
+            }}
             searchable
           />
-          {module && (
-            <>
-              {pickLanguage(module.about) && <p className="small">{pickLanguage(module.about)}</p>}
-              <TextInput
-                label={t('new.group')}
-                value={group}
-                onChange={(event) => {
-                  setGroup(event.currentTarget.value.trim().toLowerCase())
-                  generation.reset()
-                }}
-                error={taken && t('new.taken')}
-                autoComplete="off"
-              />
-              <ModuleQuestions
-                module={module}
-                answers={answers}
-                onAnswer={setAnswer}
-                pickLanguage={pickLanguage}
-                faults={generated?.faults ?? {}}
-              />
-              <MultiSelect
-                label={t('new.nodes')}
-                description={t('new.nodesData')}
-                data={getEligibleNodes(cluster)}
-                value={nodes}
-                onChange={(next) => {
-                  setNodes(next)
-                  generation.reset()
-                }}
-              />
-              {generation.error && <Alert color="red">{generation.error.message}</Alert>}
-              <Button onClick={() => generation.mutate()} loading={generation.isPending} disabled={taken}>
-                {t('new.generate')}
-              </Button>
-            </>
-          )}
+          <ModuleUpload upload={upload} />
+          {module && localize(module.about) && <p className="small">{localize(module.about)}</p>}
         </div>
       </Panel>
-      {generated?.command && (
-        <Panel title={t('new.onServer')}>
-          <CodeBlock description={t('new.moduleHint', { node: nodes[0] })} text={generated.command} />
-          <WaitForGroups
-            key={group}
-            cluster={cluster.id}
-            groups={[group]}
-            onCreated={() => setCreatedGroup(group)}
-          />
-        </Panel>
-      )}
-      {generated?.text && permissions.edit && (
-        <>
-          <Panel title={t('new.saveHere')}>
-            {generated.before.length > 0 ? (
-              <CodeBlock description={t('new.before')} text={generated.before.join('\n')} />
-            ) : (
-              <p>{t('new.nothingBefore')}</p>
-            )}
-          </Panel>
-          <Review
-            draft={createNewDraft(cluster.id, generation.data?.items ?? [])}
-            active=""
-            onFaults={() => {}}
-            onSaved={() => setCreatedGroup(group)}
-          />
-        </>
+      {module && (
+        <Installation key={`${module.name} ${upload.reading.submittedAt}`} {...{ cluster, module, upload }} />
       )}
     </div>
   )
 }
 
-function ModuleQuestions({
-  module,
-  answers,
-  onAnswer,
-  pickLanguage,
-  faults,
-}: {
+interface InstallationProps {
+  cluster: Cluster
   module: Module
-  answers: Answers
-  onAnswer: (question: string, answer: string) => void
-  pickLanguage: (texts: Record<string, string>) => string
-  faults: Record<string, string>
-}) {
+  upload: ReturnType<typeof useModuleUpload>
+}
+
+function Installation({ cluster, module, upload }: InstallationProps) {
   const { t } = useI18n()
-  return module.questions
-    .filter((question) => isQuestionActive(question, answers))
-    .map((question) => {
-      const labelProps = {
-        label: pickLanguage(question.title),
-        description: pickLanguage(question.help) || undefined,
-      }
-      const error = faults[question.name] || undefined
-      const value = answers[question.name] ?? ''
-      if (question.type === 'flag')
-        return (
-          <Switch
-            key={question.name}
-            {...labelProps}
-            checked={value === 'yes'}
-            onChange={(event) => onAnswer(question.name, event.currentTarget.checked ? 'yes' : 'no')}
-          />
-        )
-      if (question.type === 'choice')
-        return (
-          <Select
-            key={question.name}
-            {...labelProps}
-            data={question.of}
-            value={value}
-            onChange={(next) => next && onAnswer(question.name, next)}
-            allowDeselect={false}
-            error={error}
-          />
-        )
-      return (
-        <TextInput
-          key={question.name}
-          {...labelProps}
-          value={value}
-          onChange={(event) => onAnswer(question.name, event.currentTarget.value)}
-          error={error}
-          placeholder={question.found ? t('new.autoDetected') : undefined}
-          autoComplete="off"
-          spellCheck={false}
-        />
-      )
+  const [, navigate] = useLocation()
+  const names = useGroupNames(cluster, module.name)
+  const [source, setSource] = useState('')
+  const [excluded, setExcluded] = useState<string[]>([])
+  const [answers, setAnswers] = useState<Answers>({})
+  const [faults, setFaults] = useState<Answers>({})
+  const [siteAddresses, setSiteAddresses] = useState<SiteAddresses>({})
+  const nodes = getGroupNodes(cluster, source, excluded)
+  const questions = getActiveQuestions(module, answers)
+  const options = [...names.options, ...toSiteOptions(cluster, nodes, siteAddresses), ...upload.options]
+  const buildTask = async () => {
+    const given = Object.fromEntries(
+      questions.map(({ name, found, default: fallback }) => [name, answers[name] ?? (found ? '' : fallback)]),
+    )
+    const made = await rpc(Modules.method.make, {
+      module: module.name,
+      archive: upload.archive,
+      group: names.name,
+      nodes,
+      answers: given,
     })
+    const found = { ...made.faults }
+    for (const { name } of questions.filter(({ type }) => type === 'address')) {
+      const owner = findAddressOwner(cluster, given[name] ?? '')
+      if (owner) found[name] = t('settings.addressTaken', { group: owner })
+    }
+    setFaults(found)
+    if (Object.keys(found).length) return undefined
+    const command = splitCommand(made.command)
+    return {
+      node: source,
+      title: t('new.installTask', { module: module.name, name: names.title }),
+      arguments: [
+        'module',
+        'install',
+        upload.archive ? ARCHIVE_FILE : module.name,
+        ...command.slice(command.indexOf('--node')),
+        ...options,
+      ],
+      files: upload.files,
+    }
+  }
+  return (
+    <>
+      <Panel title={t('new.settings')}>
+        <div className="stack">
+          <NameFields names={names} />
+          <SourceNodeField cluster={cluster} source={source} onChange={setSource} />
+          <StandbyNodesField cluster={cluster} source={source} excluded={excluded} onChange={setExcluded} />
+          <GroupedQuestions
+            {...{ questions, answers, faults }}
+            onAnswer={(question, answer) => {
+              setAnswers({ ...answers, [question]: answer })
+              setFaults({ ...faults, [question]: '' })
+            }}
+          />
+          {source && (
+            <SiteAddressFields
+              cluster={cluster}
+              nodes={nodes}
+              addresses={siteAddresses}
+              onChange={setSiteAddresses}
+            />
+          )}
+        </div>
+      </Panel>
+      <ProposalSteps
+        cluster={cluster}
+        formKey={JSON.stringify([nodes, answers, options, upload.isTrusted])}
+        isComplete={source !== '' && names.isValid && (!upload.module || upload.isTrusted)}
+        buildTask={buildTask}
+        action={t('new.install')}
+        onDone={() => navigate(groupPath(cluster.id, names.name))}
+      />
+    </>
+  )
 }

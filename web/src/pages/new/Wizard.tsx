@@ -1,34 +1,62 @@
-import { Autocomplete, MultiSelect, NumberInput, SegmentedControl, Switch, TextInput } from '@mantine/core'
+import {
+  Alert,
+  Autocomplete,
+  Button,
+  Input,
+  NumberInput,
+  SegmentedControl,
+  Select,
+  TextInput,
+} from '@mantine/core'
+import { useMutation } from '@tanstack/react-query'
 import { useState } from 'react'
-import { CodeBlock } from '../../components/CodeBlock'
 import { Panel } from '../../components/Panel'
-import { WaitForGroups } from '../../components/WaitForGroups'
 import { createNewDraft } from '../../form/draft'
-import { type Faults, Review } from '../../form/Review'
+import type { Faults } from '../../form/faults'
+import { NameFields, useGroupNames } from '../../form/NameFields'
+import { getEligibleNodes } from '../../form/nodes'
+import { Review } from '../../form/Review'
 import { useInventories } from '../../form/suggestions'
 import { summarizeManifest } from '../../form/summary'
 import { buildManifests, DEFAULT_ANSWERS, type WizardAnswers } from '../../form/wizard'
 import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
+import { useTasks } from '../../state/tasks'
 import { CreatedGroups } from './CreatedGroups'
+import { getGroupNodes, SourceNodeField, StandbyNodesField } from './NodeFields'
 
-/** Return the nodes that can run a group, with the preferred ones first. */
-export const getEligibleNodes = (cluster: Cluster) =>
-  [...cluster.nodes.values()].filter((node) => node.role !== 'Witness').map((node) => node.name)
-
+/** Create a group from a few questions about its program, its address and its data. */
 export function Wizard({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
+  const tasks = useTasks(cluster.id)
   const members = getEligibleNodes(cluster)
-  const [answers, setAnswers] = useState<WizardAnswers>({ ...DEFAULT_ANSWERS, nodes: members })
+  const names = useGroupNames(cluster)
+  const [answers, setAnswers] = useState(DEFAULT_ANSWERS)
+  const [chosenSource, setSource] = useState('')
+  const [excluded, setExcluded] = useState<string[]>([])
   const [faults, setFaults] = useState<Faults>(new Map())
-  const [hasDisk, setHasDisk] = useState(false)
   const [createdGroup, setCreatedGroup] = useState('')
   const inventories = useInventories(cluster.id, members)
   const update = (change: Partial<WizardAnswers>) => setAnswers({ ...answers, ...change })
+  const { name, displayName } = names
+  const { serviceType, storage } = answers
+  const isDatabase = serviceType === 'database'
+  const needsSource = isDatabase || storage === 'directory'
+  const source = chosenSource || (needsSource ? '' : (members[0] ?? ''))
+  const database = useMutation({
+    mutationFn: () =>
+      tasks.run({
+        node: source,
+        title: t('new.databaseTask', { name: names.title }),
+        arguments: ['new', 'postgresql', ...names.options, `--address=${answers.address}`, '--apply'],
+      }),
+    onSuccess: (task) => task.state === 'Succeeded' && setCreatedGroup(name),
+  })
   if (createdGroup) return <CreatedGroups cluster={cluster} groups={[createdGroup]} />
-  const { name, serviceType } = answers
-  const taken = cluster.groups.has(name)
-  const items = name && !taken ? buildManifests(answers) : []
+  const nodes = getGroupNodes(cluster, source, excluded)
+  const bothMayWrite = cluster.view?.policy === 'alone-allowed'
+  const isComplete = names.isValid && source !== ''
+  const items = isComplete ? buildManifests({ ...answers, name, displayName, nodes, bothMayWrite }) : []
   const getFault = (kind: string, suffix: string, field: string) => {
     const fault = faults.get(`${kind}/${suffix ? `${name}-${suffix}` : name}`)?.get(field)
     return fault
@@ -42,21 +70,18 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
     <div className="stack">
       <Panel title={t('new.what')}>
         <div className="stack">
-          <TextInput
-            label={t('settings.name')}
-            description={t('settings.nameHint')}
-            placeholder="web"
-            value={name}
-            onChange={(event) => update({ name: event.currentTarget.value.trim().toLowerCase() })}
-            error={taken ? t('new.taken') : getFault('Group', '', 'metadata.name')}
-            autoComplete="off"
-            spellCheck={false}
-          />
-          <SegmentedControl
-            aria-label={t('new.what')}
-            data={toOptions(['unit', 'program', 'database'])}
+          <NameFields names={names} />
+          <Select
+            label={t('new.serviceType')}
+            data={toOptions(['program', 'unit', 'database', 'dataOnly'])}
             value={serviceType}
-            onChange={(next) => update({ serviceType: next as WizardAnswers['serviceType'] })}
+            onChange={(next) =>
+              update({
+                serviceType: next as WizardAnswers['serviceType'],
+                ...(next === 'dataOnly' && storage === 'noData' && { storage: 'directory' }),
+              })
+            }
+            allowDeselect={false}
           />
           {serviceType === 'unit' && (
             <Autocomplete
@@ -97,44 +122,53 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
             }
             autoComplete="off"
           />
-          {serviceType !== 'database' && (
-            <MultiSelect
-              label={t('new.nodes')}
-              description={t('new.nodesHint')}
-              data={members}
-              value={[...answers.nodes]}
-              onChange={(nodes) => update({ nodes })}
-              error={getFault('Group', '', 'spec.nodes')}
-            />
-          )}
         </div>
       </Panel>
-      {serviceType === 'database' ? (
-        <Panel title={t('new.onServer')}>
-          <CodeBlock
-            description={t('new.databaseHint')}
-            text={`hasys new postgresql --group ${name || 'db'} --address ${answers.address || '192.0.2.100/24'} --apply`}
-          />
-          <WaitForGroups
-            key={name}
-            cluster={cluster.id}
-            groups={[name || 'db']}
-            onCreated={() => setCreatedGroup(name || 'db')}
-          />
+      {isDatabase ? (
+        <Panel title={t('new.more')}>
+          <div className="stack">
+            <SourceNodeField cluster={cluster} source={source} onChange={setSource} />
+            <p>{t('new.databaseHint')}</p>
+            {database.error && <Alert color="red">{database.error.message}</Alert>}
+            <div>
+              <Button
+                onClick={() => database.mutate()}
+                loading={database.isPending}
+                disabled={!isComplete || !answers.address}
+              >
+                {t('new.createDatabase')}
+              </Button>
+            </div>
+          </div>
         </Panel>
       ) : (
         <>
           <Panel title={t('new.more')}>
             <div className="stack">
-              <Switch
-                label={t('new.disk')}
-                checked={hasDisk}
-                onChange={(event) => {
-                  setHasDisk(event.currentTarget.checked)
-                  update({ device: '', mountPoint: '' })
-                }}
+              <Select
+                label={t('new.storage')}
+                data={toOptions(['noData', 'directory', 'sharedDisk'])}
+                value={storage}
+                onChange={(next) => update({ storage: next as WizardAnswers['storage'] })}
+                allowDeselect={false}
               />
-              {hasDisk && (
+              {storage === 'directory' && (
+                <>
+                  <TextInput
+                    label={t('new.directoryPath')}
+                    description={[t('new.directoryHint'), bothMayWrite && t('new.bothMayWrite')]
+                      .filter(Boolean)
+                      .join(' ')}
+                    placeholder="/srv/data"
+                    value={answers.directory}
+                    onChange={(event) => update({ directory: event.currentTarget.value.trim() })}
+                    error={getFault('ReplicatedDirectory', 'data', 'spec.path')}
+                    autoComplete="off"
+                  />
+                  <SourceNodeField cluster={cluster} source={source} onChange={setSource} />
+                </>
+              )}
+              {storage === 'sharedDisk' && (
                 <>
                   <Autocomplete
                     label={t('new.device')}
@@ -155,16 +189,24 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
                   />
                 </>
               )}
-              <div>
-                <p className="small">{t('new.check')}</p>
-                <SegmentedControl
-                  aria-label={t('new.check')}
-                  data={toOptions(['none', 'http', 'tcp'])}
-                  value={answers.checkType}
-                  onChange={(next) => update({ checkType: next as WizardAnswers['checkType'] })}
-                />
-              </div>
-              {answers.checkType === 'http' && (
+              <StandbyNodesField
+                cluster={cluster}
+                source={source}
+                excluded={excluded}
+                onChange={setExcluded}
+              />
+              {serviceType !== 'dataOnly' && (
+                <Input.Wrapper label={t('new.check')} description={t('new.checkHint')}>
+                  <SegmentedControl
+                    mt={4}
+                    aria-label={t('new.check')}
+                    data={toOptions(['none', 'http', 'tcp'])}
+                    value={answers.checkType}
+                    onChange={(next) => update({ checkType: next as WizardAnswers['checkType'] })}
+                  />
+                </Input.Wrapper>
+              )}
+              {serviceType !== 'dataOnly' && answers.checkType === 'http' && (
                 <TextInput
                   label="URL"
                   placeholder="http://127.0.0.1/"
@@ -173,7 +215,7 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
                   error={getFault('Monitor', 'answers', 'spec.http.url')}
                 />
               )}
-              {answers.checkType === 'tcp' && (
+              {serviceType !== 'dataOnly' && answers.checkType === 'tcp' && (
                 <NumberInput
                   label={t('new.port')}
                   value={answers.port}
@@ -196,7 +238,7 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
           <Review
             draft={{
               ...createNewDraft(cluster.id, items),
-              reset: async () => setAnswers({ ...DEFAULT_ANSWERS, nodes: members }),
+              reset: async () => setAnswers(DEFAULT_ANSWERS),
             }}
             active=""
             onFaults={setFaults}

@@ -64,7 +64,7 @@ export function MonitorSettings({ formProps, active }: MonitorSettingsProps) {
               >
                 <span>
                   <b className={invalid ? 'warn' : undefined}>{monitor.metadata.name}</b>{' '}
-                  <span className="quiet small">{checkType && getLabel(checkType)}</span>
+                  <span className="quiet small">{checkType && getLabel('Monitor', `spec.${checkType}`)}</span>
                   {!opened && <span className="small quiet"> · {summarizeManifest(monitor, t)[0]}</span>}
                 </span>
                 {opened ? <IconChevronUp size={18} /> : <IconChevronDown size={18} />}

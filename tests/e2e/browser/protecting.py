@@ -1,0 +1,99 @@
+"""The clicks that protect a running service in the manager and remove the protection again, in either language."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+
+from playwright.sync_api import Locator, Page, expect
+
+from tests import ROOT
+
+TASK_TIMEOUT_MS = 240_000
+"""The time within which a task must end. It allows for a database that starts on a busy machine."""
+
+Approve = Callable[[str], object]
+"""Runs ``hasys approve`` with the code that it is given."""
+
+
+def ui_text(language: str, key: str, **values: str) -> str:
+    """Return a text of the page, such as ``protect.start``."""
+    file, _, name = key.partition(".")
+    text: str = json.loads((ROOT / f"web/src/i18n/{language}/{file}.json").read_text("utf-8"))[name]
+    return re.sub(r"\{\{(\w+)\}\}", lambda match: values[match[1]], text)
+
+
+def click(scope: Page | Locator, language: str, key: str) -> None:
+    scope.get_by_role("button", name=ui_text(language, key), exact=True).click()
+
+
+def approve_task(page: Page, approve: Approve) -> None:
+    """Approve the task whose code the dialog shows."""
+    approve(page.get_by_text(re.compile(r"hasys approve \w+")).inner_text().split()[-1])
+
+
+def finish_task(page: Page, language: str, approve: Approve | None = None, state: str = "Succeeded") -> str:
+    """Wait until the task in the dialog ends in ``state``, close the dialog, and return its text."""
+    if approve is not None:
+        approve_task(page, approve)
+    dialog = page.locator("[data-task-state]")
+    expect(dialog).not_to_have_attribute(
+        "data-task-state", re.compile("WaitingForApproval|Running"), timeout=TASK_TIMEOUT_MS
+    )
+    text = dialog.inner_text()
+    assert dialog.get_attribute("data-task-state") == state, text
+    click(dialog, language, "action.close")
+    return text
+
+
+def describe_service(page: Page, language: str, *, node: str, unit: str, address: str, name: str) -> None:
+    """Open New service as an administrator, pick a running service, and enter its display name and address."""
+    page.get_by_role("navigation").get_by_role("link", name=ui_text(language, "menu.new")).click()
+    page.get_by_role("radio", name=node, exact=True).check()
+    page.get_by_role("radio", name=unit, exact=True).check(timeout=TASK_TIMEOUT_MS)
+    page.get_by_label(ui_text(language, "settings.displayName")).fill(name)
+    page.get_by_label(ui_text(language, "protect.address"), exact=True).fill(address)
+
+
+def wait_for_proposal(page: Page, language: str) -> Locator:
+    """Return the panel with the proposal. Fail at once if the page reports obstacles instead."""
+    proposal = page.get_by_role("region", name=ui_text(language, "proposal.title"), exact=True)
+    obstacles = page.get_by_role("alert").filter(has_text=ui_text(language, "proposal.obstacles"))
+    expect(proposal.or_(obstacles)).to_be_visible(timeout=TASK_TIMEOUT_MS)
+    assert not obstacles.count(), obstacles.inner_text()
+    return proposal
+
+
+def protect_service(
+    page: Page,
+    language: str,
+    *,
+    address: str,
+    node: str = "n1",
+    unit: str = "mariadb.service",
+    name: str = "mariadb",
+    data_directory: str = "/var/lib/mysql",
+) -> str:
+    """Protect a running service as an administrator, end on its group's page, and return the group's technical name.
+
+    ``name`` is the display name. The caller answers a request for the password, with ``page.add_locator_handler``.
+    """
+    describe_service(page, language, node=node, unit=unit, address=address, name=name)
+    group = page.get_by_label(ui_text(language, "settings.technicalName")).input_value()
+    click(page, language, "proposal.preview")
+    expect(wait_for_proposal(page, language)).to_contain_text(data_directory)
+    click(page, language, "protect.start")
+    finish_task(page, language)
+    expect(page.get_by_role("heading", level=1, name=name)).to_be_visible()
+    return group
+
+
+def unprotect_service(page: Page, language: str, group: str, approve: Approve | None = None) -> None:
+    """Remove the protection of the group whose settings the page shows."""
+    page.get_by_role("tab", name=ui_text(language, "settings.tab_remove")).click()
+    click(page, language, "settings.unprotect")
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_role("textbox").fill(group)
+    click(dialog, language, "settings.unprotect")
+    finish_task(page, language, approve)

@@ -1,0 +1,156 @@
+"""Protect a MariaDB server that has data, on machines with systemd, using only the browser."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from hasys.lab import booted
+from hasys.lab.played import missing_packages
+from hasys.lab.playground import Playground
+from hasys.lab.shell import LabError, until
+from tests.e2e.browser import protecting
+from tests.e2e.browser.conftest import UI_TIMEOUT_MS
+from tests.e2e.browser.navigation import visit
+from tests.e2e.browser.protecting import click, finish_task, ui_text
+from tests.support.lab.booted import skip_without_systemd
+from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.instrumented import Cluster
+
+pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(900)]
+
+ADDRESS = "10.77.0.100"
+EXISTING_SERVER = """
+sed -i 's/^bind-address.*/bind-address = 0.0.0.0/' /etc/mysql/mariadb.conf.d/50-server.cnf
+systemctl enable --now mariadb
+mariadb -e "create database shop; create table shop.orders (item text); insert into shop.orders values ('keyboard');
+  create user app; grant all on shop.* to app"
+"""
+NOTES_UNIT = "[Service]\nUser=notes\nExecStart=/usr/bin/python3 -m http.server 8000 --directory /srv/notes\n"
+
+
+@pytest.fixture
+def servers() -> Iterator[Cluster]:
+    """Yield a cluster whose machines run systemd."""
+    with lab_or_skip() as lab:
+        cluster = Cluster(lab)
+        lab.record.data.chmod(0o711)
+        with skip_without_systemd():
+            booted.start(cluster, whole=True)
+        cluster.wait_ready()
+        yield cluster
+
+
+@contextmanager
+def open_manager(browser: Browser, cluster: Cluster, language: str) -> Iterator[Page]:
+    playground = Playground(cluster.lab, cluster, cluster.lab.http_probe("10.77.0.199", 80), "")
+    stop = threading.Event()
+    thread = threading.Thread(target=playground.play, args=(stop.is_set,))
+    thread.start()
+    expect.set_options(timeout=UI_TIMEOUT_MS)
+    try:
+        with browser.new_context(ignore_https_errors=True, locale=language, reduced_motion="reduce") as context:
+            page = context.new_page()
+            page.set_viewport_size({"width": 1440, "height": 900})
+            page.goto(re.sub(r"//[^:]+:", "//127.0.0.1:", playground.url), timeout=120_000)
+            yield page
+    finally:
+        stop.set()
+        thread.join()
+        playground.close()
+
+
+def shell(cluster: Cluster, node: str, script: str) -> str:
+    return cluster.machine(node).run("sh", "-ec", script, timeout=240)
+
+
+def query(cluster: Cluster, host: str, statement: str) -> list[str]:
+    """Run a statement as a client as soon as the server accepts connections, and return the orders."""
+
+    def attempt() -> list[str]:
+        try:
+            client = ("mariadb", "-h", host, "-u", "app", "--connect-timeout=2", "shop", "-NBe")
+            return cluster.lab.client.run(*client, f"{statement}; select item from orders order by item").split()
+        except LabError:
+            return []
+
+    return until(attempt, 90, f"the database at {host}")
+
+
+def test_mariadb_keeps_its_data_through_protection_a_module_change_and_removal(
+    browser: Browser, servers: Cluster
+) -> None:
+    if missing_packages(["mariadb-server"]):
+        pytest.skip("needs mariadb-server: make deep")
+    for node in servers.nodes:
+        for directory in ("/var/lib/mysql", "/etc/mysql"):
+            booted.disk_at(servers.machine(node), directory)
+    shell(servers, "n1", EXISTING_SERVER)
+    with open_manager(browser, servers, "ko") as page:
+        group = protecting.protect_service(page, "ko", address=ADDRESS, name="고객 DB")
+        assert group == "gogaek-db"
+        assert query(servers, ADDRESS, "insert into orders values ('mouse')") == ["keyboard", "mouse"]
+
+        visit(page, f"/clusters/demo/groups/{group}/settings?tab=module")
+        page.get_by_text(ui_text("ko", "new.advanced"), exact=True).click()
+        page.get_by_role("switch").uncheck(force=True)
+        click(page, "ko", "proposal.preview")
+        protecting.wait_for_proposal(page, "ko")
+        click(page, "ko", "settings.moduleApply")
+        finish_task(page, "ko")
+        stored = servers.hasys("get", "group", group, "-o", "yaml")
+        assert re.search("check-address: .?no", stored)
+        assert "고객 DB" in stored
+
+        servers.wait_redundant(group, timeout=90)
+        servers.hasys("switchover", group, "--to", "n2", timeout=90)
+        protecting.unprotect_service(page, "ko", group)
+    assert query(servers, servers.machine("n2").address(), "do 0") == ["keyboard", "mouse"]
+
+
+def test_editor_prepares_a_node_and_installs_an_own_module_with_approvals(
+    browser: Browser, servers: Cluster, tmp_path: Path
+) -> None:
+    def approve(code: str) -> None:
+        servers.hasys("approve", code, "--yes", timeout=240)
+
+    for node in servers.nodes:
+        booted.disk_at(servers.machine(node), "/srv/notes")
+        shell(servers, node, f"printf %s {shlex.quote(NOTES_UNIT)} >/etc/systemd/system/notes.service")
+    shell(servers, "n1", "useradd -r notes; echo kept >/srv/notes/a; chown -R notes /srv/notes; systemctl start notes")
+    servers.hasys("module", "new", str(tmp_path / "notes"))
+    servers.hasys("module", "pack", str(tmp_path / "notes"), "--out", str(tmp_path / "notes.hasys"))
+    with open_manager(browser, servers, "en") as page:
+        servers.hasys("manager", "ceiling", "manager", "editor", "--yes")
+        visit(page, "/new")
+        page.get_by_role("radio", name="n1").check()
+        page.get_by_label("Service", exact=True).fill("notes")
+        page.get_by_label("Virtual IP").fill(ADDRESS)
+        click(page, "en", "proposal.preview")
+        protecting.approve_task(page, approve)
+        expect(page.get_by_role("alert")).to_contain_text("n2: user notes is missing")
+        page.get_by_role("button", name="Prepare n2").click()
+        protecting.approve_task(page, approve)
+        expect(page.get_by_role("dialog", name=re.compile("^Preview"))).to_be_visible()
+        protecting.approve_task(page, approve)
+        expect(protecting.wait_for_proposal(page, "en")).to_contain_text("/srv/notes is copied from n1")
+
+        page.get_by_role("tab", name="From a module").click()
+        page.locator("input[type=file]").set_input_files(tmp_path / "notes.hasys")
+        page.get_by_label("The module's author has confirmed").check()
+        page.get_by_role("radio", name="n1").check()
+        page.get_by_label("Virtual IP (").fill(f"{ADDRESS}/24")
+        page.get_by_label("Service name").fill("notes.service")
+        page.get_by_label("Data directory").fill("/srv/notes")
+        click(page, "en", "proposal.skipPreview")
+        finish_task(page, "en", approve)
+        expect(page.get_by_role("heading", level=1, name="notes")).to_be_visible()
+    servers.wait_redundant("notes", timeout=90)
+    assert shell(servers, "n2", "cat /srv/notes/a").strip() == "kept"
