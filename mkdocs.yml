@@ -124,6 +124,7 @@ nav:
           - guides/quarantine.md
       - Use the web manager:
           - guides/web-manager.md
+          - guides/manager-services.md
           - guides/notifications.md
           - guides/manager-tasks.md
           - guides/manager-recovery.md
@@ -250,5 +251,6 @@ nav:
       - ko/troubleshooting.md
       - ko/disaster-recovery.md
       - ko/web-manager.md
+      - ko/manager-services.md
       - ko/manager-tasks.md
       - ko/manager-recovery.md

@@ -94,7 +94,7 @@ export const PAGES: PageRoute[] = [
   },
   {
     path: '/new',
-    help: 'configuration',
+    help: 'newService',
     page: lazyPage(() => import('./NewService')),
     menu: 'new',
     icon: IconCirclePlus,
