@@ -9,6 +9,10 @@ JOB_COMMAND = ("hasys", "node", "job")
 """The beginning of each request, which is the command of an operation of type Run. A witness runs no other command."""
 CHECK, START, WAIT = "check", "start", "wait"
 """The steps. Each can be repeated without further effect."""
+REJOIN, CANCEL = "rejoin", "cancel"
+"""The steps that start and end the job of ``hasys restore --all-members``."""
+CERTIFICATE = "certificate"
+"""The step that installs the certificate in its argument, if any, and returns the member's certificate as output."""
 WAIT_SECONDS = 60.0
 """The longest time for which the step ``wait`` waits for the end of a job."""
 

@@ -44,6 +44,133 @@ Stale: Consistency.ValueType  # 1
 Global___Consistency: _TypeAlias = Consistency  # noqa: Y015
 
 @_typing.final
+class DescribeNodeRequest(_message.Message):
+    """Requests the facts that only one machine has."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    """If empty, the node that receives the call."""
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["node", b"node"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeNodeRequest: _TypeAlias = DescribeNodeRequest  # noqa: Y015
+
+@_typing.final
+class DescribeNodeResponse(_message.Message):
+    """Holds the facts that only one machine has."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    CERTIFICATE_ENDS_FIELD_NUMBER: _builtins.int
+    CA_ENDS_FIELD_NUMBER: _builtins.int
+    HAS_CA_KEY_FIELD_NUMBER: _builtins.int
+    ROLLING_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    has_ca_key: _builtins.bool
+    """The machine can issue certificates, and therefore add members."""
+    @_builtins.property
+    def certificate_ends(self) -> _timestamp_pb2.Timestamp:
+        """When the node's certificate expires."""
+
+    @_builtins.property
+    def ca_ends(self) -> _timestamp_pb2.Timestamp:
+        """When the CA's certificate expires."""
+
+    @_builtins.property
+    def rolling(self) -> Global___RollingView:
+        """Absent if no run was started on this machine, or if the last one was aborted."""
+
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        certificate_ends: _timestamp_pb2.Timestamp | None = ...,
+        ca_ends: _timestamp_pb2.Timestamp | None = ...,
+        has_ca_key: _builtins.bool = ...,
+        rolling: Global___RollingView | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["ca_ends", b"ca_ends", "certificate_ends", b"certificate_ends", "rolling", b"rolling"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ca_ends", b"ca_ends", "certificate_ends", b"certificate_ends", "has_ca_key", b"has_ca_key", "node", b"node", "rolling", b"rolling"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeNodeResponse: _TypeAlias = DescribeNodeResponse  # noqa: Y015
+
+@_typing.final
+class RollingView(_message.Message):
+    """Describes the progress of `hasys rolling`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATE_FIELD_NUMBER: _builtins.int
+    COMMAND_FIELD_NUMBER: _builtins.int
+    DONE_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
+    PENDING_FIELD_NUMBER: _builtins.int
+    MESSAGE_FIELD_NUMBER: _builtins.int
+    OUTPUT_FIELD_NUMBER: _builtins.int
+    UPDATED_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    state: _builtins.str
+    """Running | Resuming | Stopped | Finished. Resuming: the run has rebooted its own machine and has not continued yet."""
+    node: _builtins.str
+    """The member in progress, if any."""
+    step: _builtins.str
+    """The step on `node`: drain | run | reboot | undrain"""
+    message: _builtins.str
+    """The reason why the run waits or has stopped. May be empty."""
+    output: _builtins.str
+    """The end of the output of the command that stopped the run."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def command(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Empty if the run only reboots."""
+
+    @_builtins.property
+    def done(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def pending(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def updated(self) -> _timestamp_pb2.Timestamp:
+        """When the run last made progress."""
+
+    def __init__(
+        self,
+        *,
+        state: _builtins.str = ...,
+        command: _abc.Iterable[_builtins.str] | None = ...,
+        done: _abc.Iterable[_builtins.str] | None = ...,
+        node: _builtins.str = ...,
+        step: _builtins.str = ...,
+        pending: _abc.Iterable[_builtins.str] | None = ...,
+        message: _builtins.str = ...,
+        output: _builtins.str = ...,
+        updated: _timestamp_pb2.Timestamp | None = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["updated", b"updated"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "command", b"command", "done", b"done", "message", b"message", "node", b"node", "output", b"output", "pending", b"pending", "state", b"state", "step", b"step", "updated", b"updated"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RollingView: _TypeAlias = RollingView  # noqa: Y015
+
+@_typing.final
 class TaskSpec(_message.Message):
     """Describes the command that a task runs."""
 

@@ -1053,6 +1053,11 @@ class NodesStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.GetCaRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.GetCaResponse.FromString,
                 _registered_method=True)
+        self.Describe = channel.unary_unary(
+                '/hasys.v1.Nodes/Describe',
+                request_serializer=hasys_dot_v1_dot_api__pb2.DescribeNodeRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.DescribeNodeResponse.FromString,
+                _registered_method=True)
 
 
 class NodesServicer:
@@ -1089,6 +1094,13 @@ class NodesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Describe(self, request, context):
+        """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_NodesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -1111,6 +1123,11 @@ def add_NodesServicer_to_server(servicer, server):
                     servicer.GetCa,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.GetCaRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.GetCaResponse.SerializeToString,
+            ),
+            'Describe': grpc.unary_unary_rpc_method_handler(
+                    servicer.Describe,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.DescribeNodeRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.DescribeNodeResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -1223,6 +1240,33 @@ class Nodes:
             '/hasys.v1.Nodes/GetCa',
             hasys_dot_v1_dot_api__pb2.GetCaRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.GetCaResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Describe(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Nodes/Describe',
+            hasys_dot_v1_dot_api__pb2.DescribeNodeRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.DescribeNodeResponse.FromString,
             options,
             channel_credentials,
             insecure,

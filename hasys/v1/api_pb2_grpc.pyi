@@ -369,6 +369,8 @@ class NodesStub:
     """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
     certificate that is connected directly to that machine.
     """
+    Describe: _grpc.UnaryUnaryMultiCallable[_api_pb2.DescribeNodeRequest, _api_pb2.DescribeNodeResponse]
+    """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
 
 @_typing.type_check_only
 class NodesAsyncStub(NodesStub):
@@ -387,6 +389,8 @@ class NodesAsyncStub(NodesStub):
     """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
     certificate that is connected directly to that machine.
     """
+    Describe: _aio.UnaryUnaryMultiCallable[_api_pb2.DescribeNodeRequest, _api_pb2.DescribeNodeResponse]  # type: ignore[assignment]
+    """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
 
 class NodesServicer(metaclass=_abc_1.ABCMeta):
     """Inspects one machine, with or without a leader. The store on that machine responds; other stores forward the call to
@@ -426,6 +430,14 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
         """Reports whether the machine has the key of the cluster's CA. The key itself is returned only to an administrator's
         certificate that is connected directly to that machine.
         """
+
+    @_abc_1.abstractmethod
+    def Describe(
+        self,
+        request: _api_pb2.DescribeNodeRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.DescribeNodeResponse, _abc.Awaitable[_api_pb2.DescribeNodeResponse]]:
+        """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
 
 def add_NodesServicer_to_server(servicer: NodesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

@@ -22,6 +22,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.call_context import CallContext, RpcMethod
 from hasys.api.server.forwarding import Forwarder, grpc_target
+from hasys.api.server.node_details import describe_machine
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.coded_messages import msg
@@ -182,6 +183,11 @@ class NodesService:
             )
         key = await asyncio.to_thread(read_or_empty, self._config.path.parent.parent / "ca" / "ca.key")
         return api.GetCaResponse(present=bool(key), key=key if request.include_key else b"")
+
+    async def describe(self, request: api.DescribeNodeRequest, call: CallContext) -> api.DescribeNodeResponse:
+        """Return this machine's certificate dates and the progress of its last rolling run."""
+        call.caller.require_admin(msg("permission.describe_node", "read the details of a node"))
+        return await asyncio.to_thread(describe_machine, self._config)
 
     async def logs(self, request: api.LogsRequest, call: CallContext) -> AsyncIterator[api.LogsResponse]:
         """Stream the log in whole lines, starting with the most recent ones, as fast as the client reads them."""

@@ -146,6 +146,9 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
         NodeAccess.NO,
         msg("permission.try_unstored_monitor", "test monitors that are not stored"),
     ),
+    ("Nodes/Describe", ""): _operation_rule(
+        msg("permission.describe_node", "read the details of a node"), Scope.ALL, node=NodeAccess.NO
+    ),
     ("Nodes/Logs", ""): _admin_rule(msg("permission.read_logs", "read node logs")),
     ("Nodes/GetCa", ""): _admin_rule(msg("permission.read_ca", "query the CA key")),
     ("Tasks/Submit", ""): _admin_rule(msg("permission.run_commands", "run commands")),

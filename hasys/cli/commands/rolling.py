@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shlex
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import replace
-from pathlib import Path
 
 import click
 
@@ -22,11 +18,9 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
 from hasys.node import rolling_resume_unit
 from hasys.node.member_machine_verification import filter_local_addresses
-from hasys.util import dataclass_json
-from hasys.util.files import replace_file
+from hasys.util.rolling_plan import PlanFile, RollingPlan, RunInProgress
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.rolling import plan as plans
-from hasys.workflows.rolling.plan import RollingPlan
 from hasys.workflows.rolling.runner import RollingCallbacks, RollingRunner
 
 
@@ -94,49 +88,6 @@ def rolling(
             _execute(file, plan, timeout)
 
 
-class PlanFile:
-    """The saved plan of this machine's last run, which is next to the client settings of the cluster."""
-
-    def __init__(self, context: Path) -> None:
-        self.context = context.expanduser()
-        self.path = (self.context if self.context.is_dir() else self.context.parent) / "rolling.json"
-
-    def load(self) -> RollingPlan | None:
-        try:
-            plan: RollingPlan = dataclass_json.decode(RollingPlan, self.path.read_bytes())
-        except FileNotFoundError:
-            return None
-        except dataclass_json.DecodeError as error:
-            raise Refused(
-                msg("cli_rolling.damaged", "{path} is damaged ({error}); delete it", path=self.path, error=error)
-            ) from None
-        return plan
-
-    def load_unfinished(self) -> RollingPlan:
-        if (plan := self.load()) is None or plan.is_finished:
-            raise NotFound(msg("cli_rolling.nothing_unfinished", "this machine has no unfinished run"))
-        return plan
-
-    def save(self, plan: RollingPlan) -> None:
-        replace_file(self.path, dataclass_json.encode(plan))
-
-    @contextmanager
-    def lock(self) -> Iterator[None]:
-        """Exclude other runs on this machine. Raises ``Refused`` if one is in progress."""
-        with self.path.with_suffix(".lock").open("w") as file:
-            try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                raise _InProgress(
-                    msg("cli_rolling.in_progress", "a run is in progress on this machine; see 'hasys rolling --status'")
-                ) from None
-            yield
-
-
-class _InProgress(Refused):
-    """Another process is carrying out the plan."""
-
-
 def _prepare(
     file: PlanFile, plan: RollingPlan, skipped: tuple[str, ...], *, dry_run: bool, yes: bool
 ) -> RollingPlan | None:
@@ -188,8 +139,8 @@ def _without(plan: RollingPlan, skipped: tuple[str, ...]) -> RollingPlan:
 
 
 def _execute(file: PlanFile, plan: RollingPlan, timeout: float) -> None:
-    def before_reboot(node: api.NodeView) -> None:
-        if filter_local_addresses(node.addresses):
+    def before_reboot(node: api.NodeView) -> bool:
+        if is_local := bool(filter_local_addresses(node.addresses)):
             rolling_resume_unit.install(file.context, timeout)
             echo(
                 msg(
@@ -198,6 +149,7 @@ def _execute(file: PlanFile, plan: RollingPlan, timeout: float) -> None:
                     "'hasys rolling --status'",
                 )
             )
+        return is_local
 
     async def run(cluster: ClusterClient) -> None:
         runner = RollingRunner(cluster, plan, timeout, RollingCallbacks(file.save, echo, _print_output, before_reboot))
@@ -246,7 +198,7 @@ def _print_status(file: PlanFile) -> None:
     try:
         with file.lock():
             cause = plan.error or msg("cli_rolling.was_interrupted", "the run was interrupted")
-    except _InProgress:
+    except RunInProgress:
         echo(msg("cli_rolling.status_running", "the run is in progress"))
     else:
         raise Refused(concat(cause, "; ", _advice(plan)))

@@ -1,9 +1,8 @@
-"""The progress of a rolling run, and the pure decisions about its order and its safety."""
+"""The pure decisions about the order and the safety of a rolling run."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
@@ -11,30 +10,6 @@ from hasys.v1 import api_pb2 as api
 
 DRAIN, RUN, REBOOT, UNDRAIN = "drain", "run", "reboot", "undrain"
 """The steps on one member, in order."""
-
-
-@dataclass(frozen=True, slots=True)
-class RollingPlan:
-    """Everything that is needed to continue a run. It is saved before each step."""
-
-    command: tuple[str, ...]
-    reboot: bool | None
-    """Whether to reboot each member. None reboots those on which a package asks for it."""
-    pending: tuple[str, ...]
-    """The members that have not been begun."""
-    done: tuple[str, ...] = ()
-    node: str = ""
-    """The member in progress, if any."""
-    step: str = ""
-    job: str = ""
-    """The ID of the step's job, once it may have started."""
-    error: str = ""
-    """Why the run stopped."""
-    is_finished: bool = False
-
-    @property
-    def members(self) -> set[str]:
-        return {*self.done, *self.pending, self.node} - {""}
 
 
 def sort_members(names: Collection[str], status: api.StatusResponse) -> list[str]:

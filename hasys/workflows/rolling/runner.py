@@ -6,7 +6,6 @@ Every step can be repeated, so a run continues from its saved plan after a failu
 from __future__ import annotations
 
 import asyncio
-import secrets
 import shlex
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -18,13 +17,13 @@ from hasys.model import cluster_level, node_jobs
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.node_jobs import JobReport
-from hasys.util import dataclass_json
+from hasys.util.rolling_plan import RollingPlan
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
+from hasys.workflows.job_steps import StepFailed, new_job_id, run_job_step
+from hasys.workflows.operations import run_operation
 from hasys.workflows.progress import ProgressCallback
 from hasys.workflows.rolling import plan as plans
-from hasys.workflows.rolling.plan import RollingPlan
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -35,8 +34,6 @@ QUIET_SECONDS = 10.0
 """The time before a wait is reported, and between two reports."""
 REBOOT_PROBE_SECONDS = 30.0
 """The interval between requests to a member that was told to reboot but was not seen to go down."""
-STEP_MARGIN_SECONDS = 30.0
-"""The time that a job step may take in addition to its own wait."""
 REBOOT_COMMAND = ("sh", "-c", "sleep 2 && systemctl reboot")
 """The delay lets the member report that the job has started, which would otherwise take a timeout to find out."""
 _REASON = "hasys rolling"
@@ -50,11 +47,8 @@ class RollingCallbacks:
     on_progress: ProgressCallback
     on_output: Callable[[str], None]
     """Receives the end of the output of a command that failed."""
-    before_reboot: Callable[[api.NodeView], None] = lambda node: None
-
-
-class _StepFailed(Refused):
-    """A job step could not be delivered or was refused. A member that restarts its agent causes this too."""
+    before_reboot: Callable[[api.NodeView], bool] = lambda node: False
+    """Returns whether the node is this machine, on which the caller has arranged to continue after the boot."""
 
 
 class RollingRunner:
@@ -82,7 +76,7 @@ class RollingRunner:
         for node in self.plan.pending:
             try:
                 await self._run_job_step(node, node_jobs.CHECK, "none")
-            except _StepFailed as error:
+            except StepFailed as error:
                 raise Refused(
                     msg(
                         "rolling.cannot_run",
@@ -100,13 +94,13 @@ class RollingRunner:
             plans.REBOOT: self._reboot,
             plans.UNDRAIN: self._undrain,
         }
-        self._update(error="")
+        self._update(error="", waiting="", output="", resumes_at_boot=False)
         try:
             while not self.plan.is_finished:
                 self._forget_removed_members(await self._wait(_explain_no_quorum))
                 await (steps[self.plan.step] if self.plan.node else self._begin_next_member)()
         except HasysError as error:
-            self._update(error=str(error))
+            self._update(error=str(error), waiting="")
             raise
 
     # ------------------------------------------------------------------------------------------------ steps
@@ -150,7 +144,7 @@ class RollingRunner:
             await self._start_job(self.plan.command)
             report = await self._wait_for_job()
             if report.exit_status != 0:
-                self._update(job="")  # The next attempt runs the command again.
+                self._update(job="", output=report.output)  # The next attempt runs the command again.
                 self._callbacks.on_output(report.output)
                 raise Refused(_describe_failure(self.plan.node, report))
         reboot = report.needs_reboot if self.plan.reboot is None else self.plan.reboot and not report.has_rebooted
@@ -163,7 +157,7 @@ class RollingRunner:
         if not self.plan.job:
             status = await self._wait(self._find_unavailable_peers)
             self._report(msg("rolling.rebooting", "rebooting"))
-            self._callbacks.before_reboot(_find_node(node, status))
+            self._update(resumes_at_boot=self._callbacks.before_reboot(_find_node(node, status)))
 
         async def explain_not_rebooted(status: api.StatusResponse) -> str:
             nonlocal next_probe
@@ -176,12 +170,12 @@ class RollingRunner:
                 if report.has_rebooted:
                     return ""
                 if report.exit_status:
-                    self._update(job="")
+                    self._update(job="", output=report.output)
                     self._callbacks.on_output(report.output)
                     raise Refused(_describe_failure(node, report))
             return msg("rolling.not_rebooted", "{node} has not returned from its reboot", node=node)
 
-        self._update(job=self.plan.job or _new_job_id())
+        self._update(job=self.plan.job or new_job_id())
         await self._wait(explain_not_rebooted)
         self._update(step=plans.UNDRAIN, job="")
 
@@ -234,8 +228,10 @@ class RollingRunner:
             try:
                 status = await self._cluster.status()
                 if not (reason := await explain(status)):
+                    if announced:
+                        self._update(waiting="")
                     return status
-            except (Unavailable, Unknown, _StepFailed) as error:
+            except (Unavailable, Unknown, StepFailed) as error:
                 reason = str(error)
             if time.monotonic() >= deadline:
                 raise TimedOut(
@@ -248,6 +244,7 @@ class RollingRunner:
                 )
             if reason != announced and time.monotonic() >= announce_at:
                 announced, announce_at = reason, time.monotonic() + QUIET_SECONDS
+                self._update(waiting=reason)
                 self._callbacks.on_progress(msg("rolling.waiting", "waiting: {reason}", reason=reason))
             await asyncio.sleep(POLL_SECONDS)
 
@@ -258,7 +255,7 @@ class RollingRunner:
             await self._run_job_step(self.plan.node, node_jobs.START, self.plan.job, command)
             return ""
 
-        self._update(job=self.plan.job or _new_job_id())
+        self._update(job=self.plan.job or new_job_id())
         await self._wait(start)
 
     async def _wait_for_job(self) -> JobReport:
@@ -281,16 +278,7 @@ class RollingRunner:
         return report
 
     async def _run_job_step(self, node: str, step: str, job: str, command: Sequence[str] = ()) -> JobReport:
-        argv = [*node_jobs.JOB_COMMAND, step, job, *(["--", *command] if command else [])]
-        spec = pb.OperationSpec(type=pb.OperationSpec.Run, internal=True, node=node, command=argv, reason=_REASON)
-        seconds = STEP_MARGIN_SECONDS + (node_jobs.WAIT_SECONDS if step == node_jobs.WAIT else 0.0)
-        spec.timeout.FromSeconds(int(seconds))
-        status = (await run_operation(self._cluster, spec, seconds + TIMEOUT_MARGIN_SECONDS)).status
-        last_line = status.run.output.strip().rpartition("\n")[2]
-        if status.state == "Failed":
-            raise _StepFailed(last_line.removeprefix("hasys: ") or get_prose(status, "message"))
-        report: JobReport = dataclass_json.decode(JobReport, last_line.encode())
-        return report
+        return await run_job_step(self._cluster, node, step, job, command, reason=_REASON)
 
     async def _request(self, operation_type: pb.OperationSpec.Type.ValueType) -> None:
         spec = pb.OperationSpec(type=operation_type, node=self.plan.node, reason=_REASON)
@@ -318,10 +306,6 @@ def _find_node(name: str, status: api.StatusResponse) -> api.NodeView:
         if node.name == name:
             return node
     raise Refused(msg("placement.node_not_found", "node {node} does not exist", node=name))
-
-
-def _new_job_id() -> str:
-    return f"{time.strftime('%Y%m%d-%H%M%S')}-{secrets.token_hex(2)}"
 
 
 def _describe_failure(node: str, report: JobReport) -> str:

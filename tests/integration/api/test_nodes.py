@@ -14,6 +14,7 @@ from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.server import node_diagnostics_service
 from hasys.linux.syscalls import pidfd_open
 from hasys.model.errors import NotFound, Refused
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.cluster import Cluster
@@ -58,6 +59,15 @@ async def test_target_node_answers_through_any_server(cluster: Cluster, server: 
     response = await client.inventory(target, ["/etc/fstab"])
     assert Path(response.node).parent.name == target
     assert ([path.path for path in response.paths], list(response.users)) == (["/etc/fstab"], ["root"])
+
+
+async def test_node_describes_its_certificates_without_a_leader(cluster: Cluster) -> None:
+    cluster.elect(None)
+    client = await cluster.client("admin", "admin", "n2")
+    request = api.DescribeNodeRequest(node="n3")
+    response = await client.call("/hasys.v1.Nodes/Describe", request, api.DescribeNodeResponse, 20.0)
+    assert (response.node, response.HasField("rolling")) == ("n3", False)
+    assert min(response.certificate_ends.seconds, response.ca_ends.seconds) > 0
 
 
 async def test_inventory_needs_no_leader(cluster: Cluster) -> None:

@@ -12,11 +12,11 @@ from hasys.model import node_jobs
 from hasys.model.errors import Refused, TimedOut, Unavailable
 from hasys.model.node_jobs import JobReport
 from hasys.util import dataclass_json
+from hasys.util.rolling_plan import RollingPlan
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.rolling import plan as plans
 from hasys.workflows.rolling import runner
-from hasys.workflows.rolling.plan import RollingPlan
 from hasys.workflows.rolling.runner import RollingCallbacks, RollingRunner
 from tests.support.messages import has_message
 
@@ -105,13 +105,15 @@ def test_member_reboots_if_asked_or_required(cluster: FakeCluster, reboot: bool 
 def test_failed_command_stops_the_run_and_is_repeated_on_continuation(
     cluster: FakeCluster, exit_status: int | None, code: str
 ) -> None:
-    cluster.results["n2"] = JobReport(exit_status=exit_status)
+    cluster.results["n2"] = JobReport(exit_status=exit_status, output="E: no space")
     with pytest.raises(Refused):
         cluster.run()
     assert has_message(cluster.plan.error, code, node="n2")
     assert cluster.log == ["drain n2", "patch n2"]
+    assert cluster.plan.output == "E: no space"
     cluster.results.clear()
     cluster.run()
+    assert not cluster.plan.output
     assert cluster.log[2:4] == ["patch n2", "undrain n2"]
 
 
