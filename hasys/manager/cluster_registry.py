@@ -33,7 +33,7 @@ WATCHED_KINDS = ("Group", *RESOURCE_KINDS, "Event", "Cluster")
 ACCESS_KIND = "Access"
 """The kind that holds permissions. Older clusters do not support it."""
 SERVER_REFRESH_SECONDS = 600.0
-"""How often the stored list of servers is updated from the cluster's members."""
+"""How often the stored list of servers is updated even if the status shows no change of the members."""
 MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 5.0
 """The limits of the backoff before reconnecting to a cluster."""
 SCAN_INTERVAL_SECONDS = 3.0
@@ -69,6 +69,8 @@ class WatchedCluster:
         self.outages = OutageTracker(time.monotonic(), clock() - time.monotonic())
         self._last_majority_at = time.monotonic()
         """When the status stream last showed a majority."""
+        self._member_addresses: dict[str, list[str]] = {}
+        self._members_changed = asyncio.Event()
         self._on_events = on_events
         self._clock = clock
         self._on_change = on_change
@@ -130,9 +132,13 @@ class WatchedCluster:
     async def _refresh_server_addresses(self) -> None:
         """Keep the stored server addresses up to date as members join and leave."""
         while True:
+            self._members_changed.clear()
+            delay = MAX_RETRY_SECONDS
             with suppress(HasysError, OSError):
                 await keep_servers(self.client, self._directory)
-            await asyncio.sleep(SERVER_REFRESH_SECONDS)
+                delay = SERVER_REFRESH_SECONDS
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._members_changed.wait(), delay)
 
     async def _follow_status(self) -> None:
         async for status in self.client.watch_status(changes_only=True, figures=True):
@@ -153,6 +159,9 @@ class WatchedCluster:
         self.outages.observe(status, self.last_contact)
         if status.cluster.quorum:
             self.state.apply_status(status, self.outages.serving_change_times())
+            if (addresses := {node.name: list(node.addresses) for node in status.nodes}) != self._member_addresses:
+                self._member_addresses = addresses
+                self._members_changed.set()
         elif self.outages.reachability is not Reachability.MAJORITY:  # otherwise only this member is partitioned
             self.state.apply_status(
                 merge_responses(self.outages.recent_responses()), self.outages.serving_change_times()
