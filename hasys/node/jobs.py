@@ -12,6 +12,7 @@ import re
 import shlex
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -24,6 +25,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.node_jobs import JobReport
 from hasys.node import systemd
+from hasys.node.remote_certificate import exchange_certificate
 from hasys.node.shared_witness.registry import WORKER_VARIABLE
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, sync_directory
@@ -35,6 +37,7 @@ _SCHEDULED_SHUTDOWN_FILE = Path("/run/systemd/shutdown/scheduled")
 _POLL_SECONDS = 0.5
 _MAX_REPLY_BYTES = 3500
 """An operation keeps only the last 4 KiB of its command's output."""
+_JOB_STEPS = (node_jobs.CHECK, node_jobs.START, node_jobs.WAIT, node_jobs.REJOIN, node_jobs.CANCEL)
 _VALID_ID = re.compile(r"[0-9a-z][0-9a-z-]{0,62}")
 
 
@@ -42,14 +45,21 @@ def run_step(config: NodeConfig, step: str, job_id: str, command: Sequence[str] 
     """Run one of the steps in :mod:`hasys.model.node_jobs`, and return the job's report as JSON. Raises ``Refused``."""
     if WORKER_VARIABLE in os.environ:  # Root on this machine could read the keys of all its clusters.
         raise Refused(msg("job.shared_witness", "it is a shared witness, which runs no commands for a cluster"))
+    if step == node_jobs.CERTIFICATE:
+        return dataclass_json.encode(JobReport(output=exchange_certificate(config, command))).decode()
     if os.geteuid() != 0 or not systemd.is_running():
         raise Refused(msg("job.unsupported", "hasys does not run as root under systemd there"))
-    if not _VALID_ID.fullmatch(job_id) or step not in (node_jobs.CHECK, node_jobs.START, node_jobs.WAIT):
+    if not _VALID_ID.fullmatch(job_id) or step not in _JOB_STEPS:
         raise Refused(msg("job.invalid", "invalid job request: {step} {job}", step=step, job=job_id))
     job = Job(config, job_id)
     try:
         if step == node_jobs.START:
             job.start(command)
+        elif step == node_jobs.REJOIN:
+            rejoin = ["restore", "--rejoin", f"--config={config.path}", *(f"--after={name}" for name in command)]
+            job.start([sys.executable, "-P", "-m", "hasys", *rejoin])
+        elif step == node_jobs.CANCEL:
+            job.cancel()
         report = job.wait() if step == node_jobs.WAIT else job.report()
     except OSError as error:
         raise Refused(f"{error.filename}: {error.strerror}") from None
@@ -90,6 +100,10 @@ class Job:
         )  # fmt: skip
         if result.returncode:
             raise Refused(concat("systemd-run: ", " ".join(result.stderr.split())))
+
+    def cancel(self) -> None:
+        """End all processes of the job, if it is running."""
+        _query("systemctl", "kill", self._unit)
 
     def wait(self) -> JobReport:
         """Return the report once the job has ended, or after a limited time."""

@@ -135,6 +135,15 @@ class CertificateAuthority:
         ca_remaining = self.issued.certificate.not_valid_after_utc - datetime.datetime.now(datetime.UTC)
         return self._issue_certificate("manager", name, [], max(ca_remaining, LEAF_LIFETIME))
 
+    def extend(self, old: x509.Certificate) -> x509.Certificate:
+        """Issue a certificate that differs from ``old``, one of this CA's own, only in its validity period."""
+        key, ca = old.public_key(), self.issued.certificate
+        assert isinstance(key, ec.EllipticCurvePublicKey)
+        builder = _make_certificate_builder(old.subject, ca.subject, key, LEAF_LIFETIME, ca.not_valid_before_utc)
+        for extension in old.extensions:
+            builder = builder.add_extension(extension.value, extension.critical)
+        return builder.sign(self.issued.key, hashes.SHA256())
+
     def _issue_certificate(
         self,
         unit: str,

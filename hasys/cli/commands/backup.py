@@ -13,6 +13,7 @@ from hasys.cli.cluster_context_selection import context_option, current_cluster_
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
+from hasys.node.backup_encryption import encrypt, read_passphrase
 from hasys.node.backup_keys import KeyCollection, collect_keys
 from hasys.util.files import replace_file
 from hasys.v1.api_pb2 import BackupHeader
@@ -21,19 +22,23 @@ from hasys.v1.api_pb2 import BackupHeader
 @click.command()
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option("--no-keys", is_flag=True, help="Leave out the CA and this machine's keys and settings.")
+@click.option("--passphrase-file", type=click.Path(path_type=Path), metavar="FILE",
+              help="Encrypt the backup with the passphrase in the first line of this file.")  # fmt: skip
 @context_option
-def backup(file: Path, no_keys: bool) -> None:
+def backup(file: Path, no_keys: bool, passphrase_file: Path | None) -> None:
     """Back up the cluster's state, its CA and this machine's keys to FILE.
 
     The file contains everything that 'hasys restore' needs, even on a new machine. It does not contain the data of your
     services. Anyone who can read it can administer the cluster, so keep it in a safe place.
     """
+    passphrase = passphrase_file and read_passphrase(passphrase_file)
     header, data = asyncio.run(_download_backup())
     from hasys.store.backup_restore import Backup, encode_backup
 
     keys = KeyCollection() if no_keys else collect_keys(current_cluster_dir(), header.cluster_id)
     header.files.extend(keys.files)
-    _write_file(file, encode_backup(Backup(header, data)))
+    content = encode_backup(Backup(header, data))
+    _write_file(file, encrypt(content, passphrase) if passphrase else content)
     echo(
         msg(
             "cli_backup.written",

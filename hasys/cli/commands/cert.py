@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import glob
 import stat
 from collections.abc import Sequence
 from pathlib import Path
@@ -14,7 +15,9 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from hasys.api.schema import string_formats
-from hasys.cli.cluster_context_selection import context_option, context_path
+from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
+from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
 from hasys.cli.output_translation import echo
 from hasys.config import DNS_LABEL, NodeConfig
@@ -24,6 +27,7 @@ from hasys.model.errors import ConfigRefused, Refused
 from hasys.node.certificate_renewal import find_local_ca, renew_and_report
 from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.config_discovery import load_local_config
+from hasys.node.member_machine_verification import load_local_members
 from hasys.node.pki import (
     CertificateAuthority,
     IssuedCertificate,
@@ -32,6 +36,7 @@ from hasys.node.pki import (
     organizational_unit,
     read_certificate,
 )
+from hasys.node.remote_certificate import renew_member_certificate
 from hasys.util import grpc_event_loop
 from hasys.util.certificate_validity import read_key_generation
 from hasys.util.files import read_text, replace_files
@@ -84,17 +89,38 @@ def show(paths: Sequence[Path], output: str) -> None:
 
 
 @cert.command(short_help="Renew certificates for two years, with new keys.")
-@click.argument("folders", nargs=-1, required=True, type=click.Path(path_type=Path), metavar="DIRECTORY...")
-@_CA_OPTION
-def renew(folders: Sequence[Path], ca: Path) -> None:
-    """Renew the node or client certificate in each DIRECTORY.
+@click.argument("folders", nargs=-1, type=click.Path(path_type=Path), metavar="[DIRECTORY]...")
+@click.option("--member", "members", type=NODE, multiple=True, metavar="NODE",
+              help="Renew the certificate of a running member, on this machine or another. Repeatable.")  # fmt: skip
+@click.option("--ca", type=click.Path(path_type=Path), metavar="DIR",
+              help="The CA directory. Default: 'ca' next to the client settings.")  # fmt: skip
+@context_option
+def renew(folders: Sequence[Path], members: Sequence[str], ca: Path | None) -> None:
+    """Renew the node or client certificate in each DIRECTORY, or that of a member.
 
     The new certificate has a new key and is valid for two years. Running processes use it for their next connections,
     so no restart is needed.
+
+    With --member, this machine's member is renewed together with its administrator's certificate. A member on another
+    machine keeps its key, and only its node certificate is renewed.
     """
-    for directory in folders:
+    if not folders and not members:
+        raise click.UsageError(msg("cli_cert.nothing_to_renew", "specify a DIRECTORY or --member NODE"))
+    ca_dir, directories = ca or current_cluster_dir() / "ca", list(folders)
+    for name in members:
+        if load_local_members(current_cluster_dir().glob(f"{glob.escape(name)}/node.yaml")):
+            client_dirs = [file.parent for file in current_cluster_dir().glob("client/client.crt")]
+            directories += [current_cluster_dir() / name, *client_dirs]
+        else:
+            _renew_remote_member(name, CertificateAuthority.load(ca_dir))
+    for directory in directories:
         kind = "node" if (directory / "node.crt").exists() else "client"
-        _renew_certificate(directory / f"{kind}.crt", directory / f"{kind}.key", directory / "ca.crt", ca)
+        _renew_certificate(directory / f"{kind}.crt", directory / f"{kind}.key", directory / "ca.crt", ca_dir)
+
+
+def _renew_remote_member(name: str, authority: CertificateAuthority) -> None:
+    expires_at = run_with_client(lambda client: renew_member_certificate(client, name, authority))
+    echo(msg("cli_cert.renewed", "{certificate} renewed until {date}", certificate=name, date=_format_date(expires_at)))
 
 
 def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path) -> None:

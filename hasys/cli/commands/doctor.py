@@ -26,6 +26,7 @@ from hasys.node.doctor.connectivity import check_connectivity
 from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
+from hasys.node.doctor.policy_change import check_policy_change
 from hasys.node.doctor.replication_port_lookup import replication_ports
 from hasys.node.doctor.router import check_configured_router
 from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
@@ -180,6 +181,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield from check_batch_space(config)
         yield from _check_quarantine(config)
     yield from check_connectivity(config)
+    yield from check_policy_change(config)
     yield from check_configured_router(config)
     if config.me.runs_groups:
         yield host_checks.check_watchdog(config.watchdog)

@@ -40,7 +40,7 @@ from hasys.util.files import lock_directory
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.group_nodes import list_groups, list_groups_of_node, node_names
+from hasys.workflows.group_nodes import list_groups, list_groups_of_node, load_group, node_names
 from hasys.workflows.member_replacement import include_node, replace_member
 from hasys.workflows.members import add_member, check_no_group_stranded, remove_from_groups
 from hasys.workflows.policy_changes import describe_policy, wait_for_policy_change
@@ -132,8 +132,21 @@ def here(output: str) -> None:
 @_CA_OPTION
 @_OUT_OPTION
 @_SECRET_OPTION
+@click.option("--include", "included", type=GROUP, multiple=True, metavar="GROUP",
+              help="Wait for the member to join, then do as 'hasys member include' does. Repeatable.")  # fmt: skip
+@timeout_option("1h", "with --include, for the member to join, and then for its replicas")
 @context_option
-def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Path | None, secret: Path | None) -> None:
+def add(
+    name: str,
+    role: str,
+    site: str,
+    address: str,
+    ca: Path | None,
+    out: Path | None,
+    secret: Path | None,
+    included: Sequence[str],
+    timeout: float,
+) -> None:
     """Add a member to the cluster.
 
     Registers the member and prints the command to run on its machine. Run this command on a server that has the CA key.
@@ -142,13 +155,20 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
 
     A two-node cluster keeps its policy until the third voter has joined. From then on, a majority decides.
 
-    Existing groups do not use the new member until you run 'hasys member include'.
+    Existing groups do not use the new member until you name them with --include, or run 'hasys member include'.
     """
     new = _prepare_new_member(_member_from_options(name, role, site, address), ca, out, secret)
-    response, has_directory, groups = grpc_event_loop.run(_add_member(new))
+    if included and not new.member.runs_groups:
+        raise click.UsageError(msg("cli_member.witness_has_no_groups", "a witness runs no groups; omit --include"))
+    response, has_directory, groups = grpc_event_loop.run(_add_member(new, included))
     _print_membership(response)
-    if not has_directory:
-        return
+    if has_directory:
+        _print_next_steps(new, [group for group in groups if group not in included])
+    if included:
+        cluster_connection.run_with_client(lambda client: include_node(client, name, included, timeout, echo, warn))
+
+
+def _print_next_steps(new: NewMember, groups_without_member: Sequence[str]) -> None:
     _print_join_instructions(new)
     if new.member.is_voter:
         echo(
@@ -157,8 +177,8 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
                 "the member votes once it has caught up; until then, 'hasys member list' shows it as Joining",
             )
         )
-    if groups and new.member.runs_groups:
-        echo(describe_groups_without_node(name, groups))
+    if groups_without_member and new.member.runs_groups:
+        echo(describe_groups_without_node(new.member.name, groups_without_member))
 
 
 @member.command()
@@ -354,12 +374,14 @@ async def _list_members() -> api.ListMembersResponse:
         return await client.members()
 
 
-async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool, list[str]]:
+async def _add_member(new: NewMember, included: Sequence[str]) -> tuple[api.ChangeMemberResponse, bool, list[str]]:
     """Return the response, whether a directory was created, and the groups that do not list the member."""
     name, spec = new.member.name, pb.NodeSpec(**_member_fields(new.member))
     # The certificate and settings in a directory that has not been fetched would have the wrong address.
     is_corrected = _is_awaited(new) and load(new.out / name).me != new.member
     async with cluster_connection.connect() as client:
+        for group in included:  # A misspelled name is refused before the member is added.
+            await load_group(client, group)
         groups = [
             g.metadata.name for g in await list_groups(client) if not g.metadata.owner and name not in node_names(g)
         ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,6 +14,7 @@ from hasys.cli.output_translation import echo, translate, warn
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.node.backup_encryption import decrypt
 
 if TYPE_CHECKING:  # The store is slow to import.
     from hasys.node.cluster_restore import RestorePlan
@@ -23,6 +25,10 @@ if TYPE_CHECKING:  # The store is slow to import.
 @click.argument("files", nargs=-1, metavar="[FILE]...", type=click.Path(path_type=Path))
 @click.option("--rejoin", is_flag=True, help="Join the cluster that another member has restored. Takes no FILE.")
 @click.option("--ca-only", is_flag=True, help="Restore only the CA. The cluster keeps running.")
+@click.option("--all-members", is_flag=True, help="Stop, restore and restart all members of a running cluster.")
+@click.option("--after", multiple=True, hidden=True, help="With --rejoin: first stop, once this member has stopped.")
+@click.option("--passphrase-file", type=click.Path(path_type=Path), metavar="FILE",
+              help="Decrypt the backup with the passphrase in the first line of this file.")  # fmt: skip
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @click.option("--home", type=click.Path(path_type=Path), metavar="DIR",
               help="Directory for keys and data. Default: /etc/hasys/CLUSTER.")  # fmt: skip
@@ -30,7 +36,16 @@ if TYPE_CHECKING:  # The store is slow to import.
 @click.option("--config", "path", type=click.Path(path_type=Path), metavar="NODE.YAML",
               help="The member. With FILE, only fill its empty data directory and start nothing.")  # fmt: skip
 def restore(
-    files: Sequence[Path], rejoin: bool, ca_only: bool, yes: bool, home: Path | None, node: str, path: Path | None
+    files: Sequence[Path],
+    rejoin: bool,
+    ca_only: bool,
+    all_members: bool,
+    after: Sequence[str],
+    passphrase_file: Path | None,
+    yes: bool,
+    home: Path | None,
+    node: str,
+    path: Path | None,
 ) -> None:
     """Restore the cluster from a backup.
 
@@ -38,8 +53,17 @@ def restore(
     machine has lost, replaces the cluster state, and starts hasys. Then run 'hasys restore --rejoin' on each other
     member. Changes to the cluster state since the backup are lost. The data of your services is not changed.
 
+    If all members are running, --all-members does all these steps, and the web managers stay enrolled.
+
     After 'hasys store hold', pass the files of all members and --config. The newest file is used, so nothing is lost.
     """
+    if all_members and (rejoin or ca_only or home or node or path):
+        raise click.UsageError(
+            msg(
+                "cli_restore.all_members_alone",
+                "--all-members takes no --rejoin, --ca-only, --home, --node or --config",
+            )
+        )
     if rejoin and (files or ca_only or home or node):
         raise click.UsageError(msg("cli_restore.rejoin_alone", "--rejoin takes no FILE, --ca-only, --home or --node"))
     if not rejoin and not files:
@@ -49,21 +73,29 @@ def restore(
             msg("cli_restore.config_alone", "--config cannot be combined with --ca-only, --home or --node")
         )
     if path is not None and not rejoin:
-        _fill_data_directory(files, path)
+        _fill_data_directory(files, path, passphrase_file)
         return
     if path is None and home is None and os.geteuid() != 0:
         raise Refused(msg("cli_restore.root_required", "only root can restore a member; run this command with sudo"))
-    from hasys.node import cluster_restore
+    from hasys.node import cluster_restore, running_cluster_restore
     from hasys.node.config_discovery import load_local_config
 
     try:
-        if rejoin:
+        if rejoin and after:
+            running_cluster_restore.rejoin_after(load_local_config(path), after, echo, warn)
+        elif all_members:
+            backup, config = _read_backup(files, passphrase_file), load_local_config()
+            confirm = partial(_confirm_all_members, backup, yes=yes)
+            running_cluster_restore.restore_all_members(backup, config, confirm, echo, warn)
+        elif rejoin:
             cluster_restore.rejoin(load_local_config(path), echo, warn)
         elif ca_only:
-            directory = cluster_restore.restore_ca(_read_backup(files), home)
+            directory = cluster_restore.restore_ca(_read_backup(files, passphrase_file), home)
             echo(msg("restore.directory_restored", "restored {path}", path=directory))
         else:
-            with cluster_restore.plan_restore(_read_backup(files), home and home.resolve(), node) as plan:
+            with cluster_restore.plan_restore(
+                _read_backup(files, passphrase_file), home and home.resolve(), node
+            ) as plan:
                 _confirm(plan, yes)
                 cluster_restore.execute_restore(plan, echo, warn)
             _print_next_steps(plan)
@@ -71,10 +103,10 @@ def restore(
         raise Refused(f"{e.filename}: {e.strerror}" if e.filename else str(e)) from None
 
 
-def _read_backup(files: Sequence[Path]) -> Backup:
+def _read_backup(files: Sequence[Path], passphrase_file: Path | None) -> Backup:
     from hasys.store.backup_restore import decode_backup
 
-    backup = decode_backup(files[0].read_bytes())
+    backup = decode_backup(decrypt(files[0].read_bytes(), passphrase_file))
     if len(files) > 1 or backup.header.held:
         raise Refused(
             msg("cli_restore.one_file", "specify one backup; the files of 'hasys store hold' also need --config")
@@ -82,9 +114,8 @@ def _read_backup(files: Sequence[Path]) -> Backup:
     return backup
 
 
-def _confirm(plan: RestorePlan, yes: bool) -> None:
-    """Describe what the restore discards, and ask for confirmation unless ``yes`` is true."""
-    header = plan.backup.header
+def _describe_restore(backup: Backup, lost_groups: Sequence[str]) -> None:
+    header = backup.header
     echo(
         msg(
             "cli_restore.plan",
@@ -93,14 +124,26 @@ def _confirm(plan: RestorePlan, yes: bool) -> None:
             time=header.time.ToDatetime().strftime("%Y-%m-%d %H:%M:%S"),
         )
     )
-    if plan.lost_groups:
+    if lost_groups:
         warn(
             msg(
                 "cli_restore.lost_groups",
                 "warning: these groups are not in the backup and will not run; their data is kept: {names}",
-                names=", ".join(plan.lost_groups),
+                names=", ".join(lost_groups),
             )
         )
+
+
+def _confirm_all_members(backup: Backup, lost_groups: Sequence[str], *, yes: bool) -> None:
+    _describe_restore(backup, lost_groups)
+    if not yes:
+        question = msg("cli_restore.confirm_all_members", "All services will stop until the restore is done. Restore?")
+        click.confirm(translate(question, err=True), abort=True, err=True)
+
+
+def _confirm(plan: RestorePlan, yes: bool) -> None:
+    """Describe what the restore discards, and ask for confirmation unless ``yes`` is true."""
+    _describe_restore(plan.backup, plan.lost_groups)
     if plan.lost_members:
         warn(
             msg(
@@ -143,7 +186,7 @@ def _print_manager_advice(backup: Backup) -> None:
         )
 
 
-def _fill_data_directory(files: Sequence[Path], path: Path) -> None:
+def _fill_data_directory(files: Sequence[Path], path: Path, passphrase_file: Path | None) -> None:
     """Write the backup into a stopped member's empty data directory, or into etcd, and start nothing."""
     from hasys.store.backup_restore import decode_backup
     from hasys.store.backup_restore import restore as fill
@@ -151,7 +194,7 @@ def _fill_data_directory(files: Sequence[Path], path: Path) -> None:
 
     config = load(path)
     try:
-        snapshot = select_newest([decode_backup(file.read_bytes()) for file in files])
+        snapshot = select_newest([decode_backup(decrypt(file.read_bytes(), passphrase_file)) for file in files])
         others = () if config.etcd is not None else fill(config, snapshot)
         if config.etcd is not None:
             from hasys.store.etcd.state_import import restore as fill_etcd

@@ -87,6 +87,11 @@ def test_add_names_groups_that_will_not_use_the_server(cluster: RealCluster) -> 
     assert has_message(output, "join.groups_without_node", node="n4", groups="web")
 
 
+def test_add_changes_nothing_if_a_group_to_include_is_missing(cluster: RealCluster) -> None:
+    cluster.run_refused(*cluster.add_args("n4", "--include", "missing"))
+    assert "n4" not in cluster.states()
+
+
 def test_remove_updates_groups_and_fence_agents_only_on_request(cluster: RealCluster) -> None:
     cluster.run_ok(*cluster.add_args("n3", "--role", "Observer"))
     manifest = """

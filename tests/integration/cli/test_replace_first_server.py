@@ -15,14 +15,17 @@ from click.testing import Result
 
 from hasys.api.client import Client, load_context
 from hasys.api.schema.errors import Denied
+from hasys.config.node_yaml_parser import load
+from hasys.model.errors import Refused
 from hasys.node import invitations
+from hasys.node.remote_certificate import exchange_certificate
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.groups import GROUP
 from tests.support.cli.join_servers import join_server_pids
 from tests.support.cli.real_cluster import RealCluster
 from tests.support.fork_server import shared_fork_server
-from tests.support.messages import has_message
+from tests.support.messages import has_message, pattern
 from tests.support.ports import free_port
 
 __all__ = ["join_server_pids"]
@@ -103,6 +106,22 @@ def test_second_server_replaces_the_dead_first_server_after_a_mistyped_address(m
     current = {cluster.address(name) for name in ("n2", "n4", "w")}
     cluster.wait_until(lambda: all(machines.servers(n) == current for n in ("n2", "n4", "w")), "client.yaml is updated")
     cluster.wait_until(lambda: cluster.run(*command, cluster.address("n4")).exit_code == 0, "a second run succeeds")
+
+
+def test_first_server_renews_its_own_certificate_and_that_of_the_witness(machines: Machines) -> None:
+    machines.form()
+    files = [machines.config(name).with_name(file) for name in ("n1", "w") for file in ("node.crt", "node.key")]
+    before = [file.read_bytes() for file in files]
+    machines.cluster.run_ok("cert", "renew", "--member", "w", "--member", "n1")
+    assert [file.read_bytes() != old for file, old in zip(files, before, strict=True)] == [True, True, True, False]
+    machines.cluster.kill("w", "n2")
+    machines.cluster.processes["w"] = shared_fork_server().start_store(machines.config("w"), machines.root / "w.log")
+    machines.cluster.wait_until_voter("w")
+
+    other = exchange_certificate(load(machines.config("n2")), [])
+    for text in (other, "no certificate"):
+        with pytest.raises(Refused, match=pattern("remote_certificate.foreign")):
+            exchange_certificate(load(machines.config("w")), [text])
 
 
 def test_doctor_warns_until_a_second_server_has_fetched_the_key(machines: Machines, hasys: Run) -> None:

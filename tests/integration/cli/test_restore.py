@@ -94,3 +94,21 @@ def test_file_of_a_backup_cannot_leave_the_cluster_directory(tmp_path: Path, pat
     with pytest.raises(Refused, match=pattern("backup_keys.invalid_path")):
         unpack_keys([BackupFile(path=path)], tmp_path)
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.slow
+def test_encrypted_backup_needs_its_passphrase(cluster: RealCluster, tmp_path: Path) -> None:
+    file, right, wrong, short = (tmp_path / name for name in ("shop.backup", "right", "wrong", "short"))
+    for path, text in ((right, "correct horse battery\n"), (wrong, "another passphrase"), (short, "short")):
+        path.write_text(text)
+    assert has_message(cluster.run_refused("backup", file, "--passphrase-file", short), "backup_file.short_passphrase")
+    cluster.run_ok("backup", file, "--passphrase-file", right)
+    assert b"PRIVATE KEY" not in file.read_bytes()
+
+    restore = ("restore", file, "--ca-only", "--home", tmp_path / "new")
+    assert has_message(cluster.run_refused(*restore), "backup_file.encrypted")
+    assert has_message(cluster.run_refused(*restore, "--passphrase-file", wrong), "backup_file.wrong_passphrase")
+    cluster.run_ok(*restore, "--passphrase-file", right)
+    assert (tmp_path / "new/ca/ca.key").read_bytes() == (cluster.directory / "ca/ca.key").read_bytes()
+    file.write_bytes(file.read_bytes()[:10])
+    assert has_message(cluster.run_refused(*restore, "--passphrase-file", right), "backup_file.wrong_passphrase")

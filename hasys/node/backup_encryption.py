@@ -1,0 +1,68 @@
+"""Encrypt a backup file with a passphrase.
+
+An encrypted file consists of the magic, a salt, a nonce, and the backup under AES-256-GCM. The key is derived with
+scrypt. The magic fixes its parameters, so a damaged file cannot demand more memory.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+
+MAGIC = b"hasysbe1"
+MIN_PASSPHRASE_LENGTH = 12
+_SALT_BYTES, _NONCE_BYTES = 16, 12
+_HEADER_BYTES = len(MAGIC) + _SALT_BYTES + _NONCE_BYTES
+
+
+def read_passphrase(file: Path) -> bytes:
+    """Return the first line of a file. Raises ``Refused`` if the file is unreadable or the line is too short."""
+    try:
+        line = next(iter(file.read_bytes().splitlines()), b"")
+    except OSError as error:
+        raise Refused(f"{file}: {error.strerror}") from None
+    if len(line.decode(errors="replace")) < MIN_PASSPHRASE_LENGTH:
+        raise Refused(
+            msg(
+                "backup_file.short_passphrase",
+                "the passphrase in {path} is too short; a backup's passphrase has at least {count} characters",
+                path=file,
+                count=MIN_PASSPHRASE_LENGTH,
+            )
+        )
+    return line
+
+
+def encrypt(backup: bytes, passphrase: bytes) -> bytes:
+    """Return the encrypted form of a backup file."""
+    header = MAGIC + os.urandom(_SALT_BYTES + _NONCE_BYTES)
+    return header + _cipher(header, passphrase).encrypt(header[-_NONCE_BYTES:], backup, header)
+
+
+def decrypt(content: bytes, passphrase_file: Path | None) -> bytes:
+    """Return the backup in a file, which need not be encrypted. Raises ``Refused``."""
+    if not content.startswith(MAGIC):
+        return content
+    if passphrase_file is None:
+        raise Refused(
+            msg("backup_file.encrypted", "the backup is encrypted; specify its passphrase with --passphrase-file")
+        )
+    header, passphrase = content[:_HEADER_BYTES], read_passphrase(passphrase_file)
+    try:
+        return _cipher(header, passphrase).decrypt(header[-_NONCE_BYTES:], content[_HEADER_BYTES:], header)
+    except (InvalidTag, ValueError):
+        raise Refused(
+            msg("backup_file.wrong_passphrase", "the passphrase is wrong, or the backup is damaged")
+        ) from None
+
+
+def _cipher(header: bytes, passphrase: bytes) -> AESGCM:
+    salt = header[len(MAGIC) : len(MAGIC) + _SALT_BYTES]
+    return AESGCM(Scrypt(salt, length=32, n=2**17, r=8, p=1).derive(passphrase))
