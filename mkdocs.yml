@@ -130,6 +130,7 @@ nav:
           - guides/manager-recovery.md
           - guides/manager-history.md
           - guides/manager-https.md
+          - guides/manager-servers.md
           - guides/single-sign-on.md
   - Concepts:
       - concepts/how-it-works.md
@@ -254,3 +255,4 @@ nav:
       - ko/manager-services.md
       - ko/manager-tasks.md
       - ko/manager-recovery.md
+      - ko/manager-servers.md

@@ -378,7 +378,8 @@ async def _add_member(new: NewMember, included: Sequence[str]) -> tuple[api.Chan
     """Return the response, whether a directory was created, and the groups that do not list the member."""
     name, spec = new.member.name, pb.NodeSpec(**_member_fields(new.member))
     # The certificate and settings in a directory that has not been fetched would have the wrong address.
-    is_corrected = _is_awaited(new) and load(new.out / name).me != new.member
+    # A repeated command with --include would otherwise wait for a machine whose token may have expired.
+    is_corrected = _is_awaited(new) and (bool(included) or load(new.out / name).me != new.member)
     async with cluster_connection.connect() as client:
         for group in included:  # A misspelled name is refused before the member is added.
             await load_group(client, group)

@@ -1,9 +1,9 @@
 import { useQuery } from '@tanstack/react-query'
-import { useMemo } from 'react'
+import { lazy, useMemo } from 'react'
 import { Link } from 'wouter'
 import { rpc } from '../api/client'
-import { AdminCommands } from '../components/AdminCommands'
 import { ConfirmButton } from '../components/ConfirmButton'
+import { Deferred } from '../components/Deferred'
 import { EventList, mergeEvents } from '../components/EventList'
 import { Health } from '../components/Health'
 import { Heartbeats } from '../components/Heartbeats'
@@ -21,17 +21,22 @@ import { useI18n } from '../i18n/format'
 import { buildGrantCommand } from '../state/access'
 import { getClusterCondition, getGroupRows } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
+import { usePermissions } from '../state/permissions'
 import { type Cluster, isAccessDenied, isUnreachable } from '../state/snapshot'
 import { clusterSettingsPath, groupPath, nodePath } from '../state/url'
 import { useVisitor } from '../state/visitor'
 import classes from './Cluster.module.css'
 import { ClusterHealth } from './Clusters'
 
+const ClusterAdministration = lazy(() => import('./servers/ClusterAdministration'))
+const PolicyChange = lazy(() => import('./servers/PolicyChange'))
+
 export default function ClusterPage({ cluster: id }: { cluster: string }) {
   const snapshot = useSnapshot()
   const { t } = useI18n()
   const cluster = snapshot.clusters.get(id)
   const groups = useMemo(() => getGroupRows(snapshot).filter((row) => row.cluster.id === id), [snapshot, id])
+  const { operate } = usePermissions(id)
   if (!snapshot.time) return null
   if (!cluster) return <NotFound name={id} />
   if (isAccessDenied(cluster)) return <AccessDenied cluster={cluster} />
@@ -55,6 +60,11 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
       />
       <LeaderSummary cluster={cluster} />
       {!unreachable && <SitesPanel cluster={cluster} />}
+      {cluster.view?.policyChange && (
+        <Deferred>
+          <PolicyChange cluster={cluster} />
+        </Deferred>
+      )}
       <div className="tiles">
         <Panel title={t('cluster.groups')}>
           <ul className={classes.list}>
@@ -75,16 +85,12 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
         <MembersPanel cluster={cluster} unreachable={unreachable} />
         <ConsensusPanel cluster={cluster} unreachable={unreachable} />
         {cluster.view?.quorum && !unreachable && <Heartbeats cluster={cluster} />}
-        <AdminCommands
-          commands={{
-            add: 'hasys member add n3 --address 192.0.2.13',
-            backup: `hasys backup ${cluster.name}.backup`,
-            support: 'hasys support',
-            certificates: 'hasys cert show',
-            managers: 'hasys manager list',
-          }}
-        />
       </div>
+      {operate && !unreachable && (
+        <Deferred>
+          <ClusterAdministration cluster={cluster} />
+        </Deferred>
+      )}
       <RecentOperations cluster={cluster} unreachable={unreachable} />
       <Panel title={t('group.events')} flush>
         <EventList events={mergeEvents(cluster.events)} limit={20} />
@@ -184,10 +190,14 @@ function MembersPanel({ cluster, unreachable }: { cluster: Cluster; unreachable:
 
 const REFETCH_INTERVAL_MS = 3000
 
-/** The text of the assumption under which each two-node policy prevents a split brain. */
+/** The text of the assumption under which each two-node policy, or kind of arbiter, prevents a split brain. */
 const ASSUMPTIONS = new Map([
   ['gateway', 'cluster.assumesGateway'],
   ['arbiter', 'cluster.assumesArbiter'],
+  ['disk', 'cluster.assumesDisk'],
+  ['nfs', 'cluster.assumesNfs'],
+  ['smb', 'cluster.assumesSmb'],
+  ['s3', 'cluster.assumesBucket'],
   ['alone-allowed', 'cluster.assumesLink'],
 ])
 
@@ -202,7 +212,7 @@ function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachabl
     retry: false,
   }).data
   const view = cluster.view
-  const assumption = ASSUMPTIONS.get(view?.policy ?? '')
+  const assumption = ASSUMPTIONS.get(view?.arbiter ?? '') ?? ASSUMPTIONS.get(view?.policy ?? '')
   const commits = status?.cluster?.commits
   const versions = [
     ...new Set([...cluster.nodes.values()].map((node) => node.version).filter(Boolean)),

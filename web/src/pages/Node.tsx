@@ -1,6 +1,7 @@
+import { lazy } from 'react'
 import { Link } from 'wouter'
 import { ActionMenu } from '../components/ActionMenu'
-import { AdminCommands } from '../components/AdminCommands'
+import { Deferred } from '../components/Deferred'
 import { EventList, mergeEvents } from '../components/EventList'
 import { GroupName } from '../components/GroupName'
 import { MetricCharts } from '../components/history/MetricCharts'
@@ -19,6 +20,8 @@ import { usePermissions } from '../state/permissions'
 import { type Cluster, isUnreachable } from '../state/snapshot'
 import { groupPath } from '../state/url'
 import classes from './Node.module.css'
+
+const NodeAdministration = lazy(() => import('./servers/NodeAdministration'))
 
 export default function NodePage({ cluster: id, node: name }: { cluster: string; node: string }) {
   const snapshot = useSnapshot()
@@ -93,16 +96,13 @@ function NodeContent({
         <ProtectionPanel node={node} />
         <MachinePanel node={node} />
         <ProcessesPanel node={node} />
-        <AdminCommands
-          commands={{
-            log: `hasys logs ${node.name} -f`,
-            run: `hasys run ${node.name} -- df -h`,
-            replace: `hasys member replace ${node.name} n4 --address 192.0.2.14`,
-            remove: `hasys member remove ${node.name}`,
-          }}
-        />
       </div>
       <QuarantinePanel cluster={cluster} node={node.name} />
+      {permissions.operate && !unreachable && (
+        <Deferred>
+          <NodeAdministration cluster={cluster} node={node} />
+        </Deferred>
+      )}
       <Panel title={t('group.events')} flush>
         <EventList events={events} />
       </Panel>

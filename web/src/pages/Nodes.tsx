@@ -11,6 +11,7 @@ import { CONDITIONS, type Condition, compareConditions, getNodeCondition } from 
 import { useSnapshot } from '../state/liveStore'
 import { type Cluster, isUnreachable, type Snapshot } from '../state/snapshot'
 import { nodePath, useUrlParam } from '../state/url'
+import { ClusterJobButtons } from './servers/ClusterJobButtons'
 
 interface Row {
   cluster: Cluster
@@ -51,9 +52,12 @@ export default function Nodes() {
   const columns = useColumns()
   return (
     <div className="stack">
-      <Title order={1} size="h3">
-        {t('menu.nodes')}
-      </Title>
+      <div className="row wrap apart">
+        <Title order={1} size="h3">
+          {t('menu.nodes')}
+        </Title>
+        <ClusterJobButtons clusters={[...snapshot.clusters.values()]} />
+      </div>
       <Counters
         label={t('overview.filter')}
         total={rows.length}

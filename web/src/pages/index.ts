@@ -81,6 +81,20 @@ export const PAGES: PageRoute[] = [
     page: lazyPage(() => import('./ClusterSettings')),
   },
   { path: '/clusters/:cluster/recovery', help: 'recovery', page: lazyPage(() => import('./Recovery')) },
+  { path: '/clusters/:cluster/add-node', help: 'addNode', page: lazyPage(() => import('./servers/AddNode')) },
+  {
+    path: '/clusters/:cluster/nodes/:node/replace',
+    help: 'replaceNode',
+    page: lazyPage(() => import('./servers/ReplaceNode')),
+  },
+  {
+    path: '/clusters/:cluster/nodes/:node/join',
+    help: 'addNode',
+    page: lazyPage(() => import('./servers/JoinProgress')),
+  },
+  { path: '/clusters/:cluster/patch', help: 'patch', page: lazyPage(() => import('./servers/Patch')) },
+  { path: '/clusters/:cluster/policy', help: 'policy', page: lazyPage(() => import('./servers/Policy')) },
+  { path: '/clusters/:cluster/backup', help: 'backup', page: lazyPage(() => import('./servers/Backup')) },
   { path: '/account', page: lazyPage(() => import('./Account')) },
   {
     path: '/clusters/:cluster/groups/:group/flow',

@@ -44,14 +44,14 @@ export function useTasks(cluster: string): TaskRunner {
   return useMemo(
     () => ({
       async run(spec) {
-        const task = await submit(cluster, spec)
+        const task = await submitTask(cluster, spec)
         showTask(cluster, task)
         const result = await followTask(cluster, task)
         queryClient.invalidateQueries({ queryKey: ['tasks', cluster] })
         return result
       },
       async query(spec) {
-        const task = await submit(cluster, spec)
+        const task = await submitTask(cluster, spec)
         if (task.awaitApproval) showTask(cluster, task)
         const result = await followTask(cluster, task)
         if (result.state === 'Failed' || result.state === 'Interrupted') showTask(cluster, result)
@@ -87,7 +87,8 @@ export function applyAsTask(
   })
 }
 
-async function submit(cluster: string, { node, ...spec }: TaskSpec): Promise<Task> {
+/** Submit a task without showing it, for a page that presents its approval and its progress itself. */
+export async function submitTask(cluster: string, { node, ...spec }: TaskSpec): Promise<Task> {
   // The role is read anew, because a cached one may be missing or outdated.
   const role = (await rpc(Status.method.get, { noWait: true }, cluster)).cluster?.role
   const request = {

@@ -1,0 +1,35 @@
+import { create } from '@bufbuild/protobuf'
+import { expect, test } from 'vitest'
+import { GroupViewSchema, TaskSchema } from '../src/generated/hasys/v1/api_pb'
+import { findJoinCommand, isInSync, parseJoinTask, suggestPatchCommand } from '../src/state/servers'
+
+test('the join command is found in both languages, and not in advice about it', () => {
+  expect(findJoinCommand('Run:\n  on n3:  hasys join 192.0.2.11-AB\nwaiting ...\n')).toBe(
+    'hasys join 192.0.2.11-AB',
+  )
+  expect(findJoinCommand('  n3:  hasys join 192.0.2.11-AB\n')).toBe('hasys join 192.0.2.11-AB')
+  expect(findJoinCommand("run 'hasys join TOKEN' there")).toBe('')
+})
+
+test('a task names the machine that it waits for', () => {
+  const parse = (line: string) => parseJoinTask(create(TaskSchema, { spec: { arguments: line.split(' ') } }))
+  expect(parse('member replace n1 n4 --address a')).toEqual({ name: 'n4', old: 'n1', waits: true })
+  expect(parse('member add w --address a')).toEqual({ name: 'w', waits: false })
+  expect(parse('member add n3 --include db')).toEqual({ name: 'n3', waits: true })
+  expect(parse('member remove n3')).toBeUndefined()
+})
+
+test('a Standby is not in sync while one of its replicas resyncs', () => {
+  const group = (state: string) =>
+    create(GroupViewSchema, { nodes: { n3: 'Standby' }, resources: [{ copies: [{ node: 'n3', state }] }] })
+  expect(isInSync(group('Joining'), 'n3')).toBe(false)
+  expect(isInSync(group('InStep'), 'n3')).toBe(true)
+  expect(isInSync(group('InStep'), 'n4')).toBe(false)
+})
+
+test('a patch command is suggested only if it fits every node', () => {
+  expect(suggestPatchCommand(['Debian GNU/Linux 12', 'Ubuntu 24.04'])).toContain('apt-get')
+  expect(suggestPatchCommand(['Rocky Linux 9.4'])).toBe('dnf -y upgrade')
+  expect(suggestPatchCommand(['Rocky Linux 9.4', 'Ubuntu 24.04'])).toBe('')
+  expect(suggestPatchCommand([])).toBe('')
+})
