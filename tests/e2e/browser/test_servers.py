@@ -1,0 +1,237 @@
+"""Test the jobs on nodes in the browser, on machines with systemd, while a client writes to a replicated directory.
+
+The manager runs on n2 as ``hasys manager install`` sets it up.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from hasys.lab import booted
+from hasys.lab.cluster import group_manifest
+from hasys.lab.machine import Machine
+from hasys.lab.shell import LabError, until
+from tests.e2e.browser import servers as flows
+from tests.e2e.browser.servers import Rights, click, open_nodes, page_text, wait_for
+from tests.e2e.manual import browser as ui
+from tests.proofs import proves
+from tests.support.lab import replicated_directory as workload
+from tests.support.lab.booted import wait_booted
+from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.instrumented import Lab
+from tests.support.lab.joining import JOIN_COMMAND_PATTERN, hasys
+
+pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
+
+PASSWORD = "correct horse battery staple"
+ADMINISTRATOR = Rights(PASSWORD)
+
+
+class Site:
+    """The cluster ``shop`` with the group ``shop``, and a client that records each acknowledged write."""
+
+    def __init__(self, lab: Lab, *, has_witness: bool, ceiling: str) -> None:
+        self.lab, self.rebooted = lab, list[str]()
+        lab.record.data.chmod(0o711)  # The manager's user must be able to traverse it.
+        machines = {name: self.boot(name) for name in ("n1", "n2", "w")[: 3 if has_witness else 2]}
+        members = [f"--{'witness' if n == 'w' else 'node'}={n}={','.join(_addresses(m))}" for n, m in machines.items()]
+        for name, join in JOIN_COMMAND_PATTERN.findall(hasys(machines["n1"], "init", "--cluster", "shop", *members)):
+            hasys(machines[name], *join.split())
+        self.hasys("apply", "-f", "-", feed=workload.manifest())
+        self.link = ui.find_link(self.hasys("manager", "install", "--start", "--ceiling", ceiling, "--yes"))
+        self._acknowledgements = lab.record.data / "acknowledged"
+        self._acknowledgements.touch()
+        script = f"exec python3 -c '{workload.CLIENT_SCRIPT}' 0 {workload.VIP} > {self._acknowledgements}"
+        lab.client.spawn("sh", "-c", script.replace("0.002", "0.05"))
+        self.wait_serving()
+
+    def boot(self, name: str) -> Machine:
+        """Boot a machine that keeps its files, and whose hasys is not configured."""
+        # systemd needs a shared /run to pass credentials to a service, but sets that up only outside containers.
+        command = ("sh", "-c", 'mount --make-shared /run; exec "$@"', "sh")
+        host = len(self.lab.machines) + 1
+        machine = self.lab.machine(
+            name, host, (*command, *booted.boot(str(self.lab.record.data), whole=True)), pid1=True
+        )
+        wait_booted(machine)
+        booted.disk_at(machine, workload.PATH)
+        return machine
+
+    def hasys(self, *arguments: str, feed: str | None = None) -> str:
+        return hasys(self.lab.machines["n2"], *arguments, feed=feed)
+
+    def wait_serving(self) -> None:
+        """Wait until the client's writes are acknowledged."""
+        count = len(self._acknowledgements.read_text().split())
+        until(lambda: len(self._acknowledgements.read_text().split()) > count + 5, 90, "the client to be served")
+
+    def assert_has_all_writes(self, machine: Machine) -> None:
+        """Check that the client is served, and that the machine's replica has every write that was acknowledged."""
+        self.wait_serving()
+        acknowledged = set(self._acknowledgements.read_text().split()[:-1])
+        assert acknowledged <= set((machine.disk / "own/-srv.disk/journal").read_text().split())
+
+    def finish_reboots(self) -> None:
+        """Power on a machine that has shut down, as its firmware would. No other machine may be off."""
+        for name in [name for name, machine in self.lab.machines.items() if not machine.on]:
+            assert sum(not machine.on for machine in self.lab.machines.values()) == 1
+            self.lab.power_off(name)
+            self.lab.power_on(name)
+            self.rebooted.append(name)
+
+    def wait_ready_for_patching(self) -> None:
+        def is_ready() -> bool:
+            try:
+                return bool(self.hasys("rolling", "--dry-run", "--reboot"))
+            except LabError:
+                return False
+
+        until(is_ready, 90, "the group to be redundant", every=1)
+
+
+def _addresses(machine: Machine) -> list[str]:
+    return [machine.address(), machine.address(1)]
+
+
+def _run_on(machine: Machine) -> flows.RunCommand:
+    return lambda command: hasys(machine, *shlex.split(command)[1:])
+
+
+@pytest.fixture
+def site(request: pytest.FixtureRequest) -> Iterator[Site]:
+    with lab_or_skip() as lab:
+        yield Site(lab, **{"has_witness": True, "ceiling": "admin", **getattr(request, "param", {})})
+
+
+@pytest.fixture
+def tab(site: Site, tmp_path: Path) -> Iterator[Page]:
+    """Yield the page of the manager's first administrator, in a browser on the lab's client."""
+    hosts = {"n2": site.lab.machines["n2"].address()}
+    with ui.browser_in(f"/run/netns/{site.lab.client.netns}", hosts, tmp_path) as browser:
+        yield ui.redeem_link(browser, site.link, username="kim", password=PASSWORD)
+        ui.close_tabs(browser)
+
+
+def _switch_to_korean(tab: Page) -> None:
+    tab.evaluate("localStorage.setItem('hasys-language', 'ko')")
+    tab.reload()
+
+
+def _finish_task(tab: Page, rights: Rights = ADMINISTRATOR) -> Locator:
+    """Wait until the task in the dialog has succeeded, and return the dialog's content."""
+    ended = tab.locator("[data-task-state=Succeeded], [data-task-state=Failed]")
+    wait_for(tab, "en", ended, rights)
+    assert ended.get_attribute("data-task-state") == "Succeeded", ended.inner_text()
+    return ended
+
+
+def test_patch_run_reboots_its_own_node_and_that_of_the_manager(site: Site, tab: Page) -> None:
+    site.wait_ready_for_patching()
+    command = "echo patched >>/root/runs"
+    flows.patch_all_servers(tab, "en", command, "Always", ADMINISTRATOR, meanwhile=site.finish_reboots)
+    assert site.rebooted == ["n2", "w", "n1"]
+    assert [site.lab.machines[name].run("cat", "/root/runs").split() for name in site.rebooted] == [["patched"]] * 3
+    site.assert_has_all_writes(site.lab.machines["n1"])
+
+
+@pytest.mark.parametrize("site", [{"ceiling": "operator"}], indirect=True)
+def test_approved_patch_run_stops_at_a_failure_and_continues(site: Site, tab: Page) -> None:
+    n1, witness = site.lab.machines["n1"], site.lab.machines["w"]
+    rights = Rights(approve=lambda command: _run_on(n1)(f"{command} --yes"))
+    site.wait_ready_for_patching()
+    witness.run("touch", "/root/broken")
+    _switch_to_korean(tab)
+    flows.start_patching(tab, "ko", "if [ -e /root/broken ]; then echo no space left; exit 1; fi", "Never")
+    stopped = tab.locator("[data-run-state=Stopped]")
+    wait_for(tab, "ko", stopped, rights)
+    expect(stopped.get_by_text("no space left", exact=True)).to_be_visible()
+    expect(stopped.get_by_role("alert")).not_to_contain_text("failed")
+    expect(stopped.get_by_role("listitem").last).to_contain_text(page_text("ko", "servers.pending"))
+
+    witness.run("rm", "/root/broken")
+    click(tab, "ko", "servers.continue")
+    wait_for(tab, "ko", tab.get_by_text(page_text("ko", "patch.finished")), rights)
+    site.assert_has_all_writes(n1)
+
+
+@proves("F16")
+def test_first_server_is_replaced_and_another_is_added_and_removed(site: Site, tab: Page) -> None:
+    site.wait_ready_for_patching()
+    n3, n4 = site.boot("n3"), site.boot("n4")
+    site.lab.power_off("n1")
+    site.wait_serving()
+    flows.replace_server(tab, "en", "n1", "n3", _addresses(n3), _run_on(n3), ADMINISTRATOR)
+    site.assert_has_all_writes(n3)
+    settings = site.lab.machines["n2"].run("cat", "/var/lib/hasys-manager/clusters/shop/client.yaml")
+    assert f"{n3.address()}:" in settings
+
+    flows.add_server(tab, "en", "n4", _addresses(n4), _run_on(n4), ADMINISTRATOR, groups=["shop"])
+    site.assert_has_all_writes(n4)
+    open_nodes(tab, "en", "n4")
+    click(tab, "en", "servers.remove")
+    tab.get_by_label("Type n4 to confirm").fill("n4")
+    ui.confirm(tab, "Remove node")
+    wait_for(tab, "en", tab.locator("[data-task-state=Succeeded]"), ADMINISTRATOR)
+    assert "n4" not in site.hasys("member", "list")
+    site.assert_has_all_writes(n3)
+
+
+@proves("F16")
+@pytest.mark.parametrize("site", [{"has_witness": False}], indirect=True)
+def test_two_nodes_change_their_policy_and_replace_the_lost_peer(site: Site, tab: Page) -> None:
+    site.wait_ready_for_patching()
+    tab.goto(tab.url.rstrip("/") + "/clusters/shop")
+    click(tab, "en", "policy.change")
+    tab.get_by_role("radio", name="alone-allowed").check()
+    tab.get_by_label(page_text("en", "policy.confirmAlone")).check()
+    click(tab, "en", "policy.change")
+    _finish_task(tab)
+    site.wait_ready_for_patching()
+
+    successor = site.boot("n3")
+    site.lab.power_off("n1")
+    site.wait_serving()
+    _switch_to_korean(tab)
+    flows.replace_server(tab, "ko", "n1", "n1", _addresses(successor), _run_on(successor), ADMINISTRATOR)
+    site.assert_has_all_writes(successor)
+
+
+def test_downloaded_backup_is_restored_and_nodes_are_diagnosed(site: Site, tab: Page, tmp_path: Path) -> None:
+    site.wait_ready_for_patching()
+    tab.goto(tab.url.rstrip("/") + "/clusters/shop")
+    click(tab, "en", "servers.support")
+    expect(_finish_task(tab).get_by_role("button", name="hasys-support")).to_be_visible()
+    ui.confirm(tab, "Close")
+    click(tab, "en", "backup.title")
+    for label in ("Passphrase", "Confirm passphrase"):
+        tab.get_by_label(label, exact=True).fill(PASSWORD)
+    click(tab, "en", "backup.create")
+    with tab.expect_download() as download:
+        _finish_task(tab).get_by_role("button", name=".backup").click()
+    download.value.save_as(file := tmp_path / "shop.backup")
+    assert b"PRIVATE KEY" not in file.read_bytes()
+    ui.confirm(tab, "Close")
+
+    site.hasys("apply", "-f", "-", feed=group_manifest("later"))
+    tab.locator("input[type=file]").set_input_files(file)
+    tab.get_by_label(page_text("en", "backup.filePassphrase")).fill(PASSWORD)
+    tab.get_by_label("Type shop to confirm").fill("shop")
+    click(tab, "en", "backup.restoreButton")
+    _finish_task(tab)
+    ui.confirm(tab, "Close")
+    assert "later" not in site.hasys("get", "groups")
+    site.wait_ready_for_patching()
+    site.assert_has_all_writes(site.lab.machines["n2"])
+
+    open_nodes(tab, "en", "w")
+    for key, text in (("servers.log", "store"), ("servers.renew", "renewed until")):
+        click(tab, "en", key)
+        expect(_finish_task(tab)).to_contain_text(text)
+        ui.confirm(tab, "Close")
+    click(tab, "en", "servers.doctor")
+    expect(tab.get_by_role("log").first).to_contain_text("node certificate")
