@@ -264,6 +264,9 @@ async def _prepare_node(
             plans.append(node_preparation.plan_preparation(objects))
 
     async def explain_not_running() -> str:
+        # Otherwise the command would change a later machine of the same name, which nobody has requested.
+        if all(view.name != node for view in (await client.members()).members):
+            raise NotFound(msg("placement.node_not_found", "node {node} does not exist", node=node))
         is_up = await _node_state(client, node) in _RUNNING_NODE_STATES
         return "" if is_up else msg("member_workflow.node_not_ready", "{node} is not Ready yet", node=node)
 

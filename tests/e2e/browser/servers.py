@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -10,10 +9,11 @@ from dataclasses import dataclass
 from playwright.sync_api import Locator, Page, expect
 
 from hasys.lab.shell import until
-from tests import ROOT
+from tests.e2e.browser.recovery import page_text
 
 TASK_SECONDS = 180.0
 PATCH_SECONDS = 900.0
+JOIN_COMMAND = re.compile(r"^hasys join \S+$")
 RunCommand = Callable[[str], object]
 """A function that runs a command line from the page as root on a machine."""
 
@@ -29,13 +29,6 @@ class Rights:
 
 
 NO_RIGHTS = Rights()
-
-
-def page_text(language: str, key: str, /, **values: str) -> str:
-    """Return a text of the page, such as ``patch.title``."""
-    file, _, name = key.partition(".")
-    text: str = json.loads((ROOT / f"web/src/i18n/{language}/{file}.json").read_text("utf-8"))[name]
-    return re.sub(r"\{\{(\w+)\}\}", lambda match: values[match[1]], text)
 
 
 def click(page: Page, language: str, key: str, /, **values: str) -> None:
@@ -122,6 +115,14 @@ def add_server(
     groups: Sequence[str] = (),
 ) -> None:
     """Add a member. ``join`` runs the displayed command on the new machine."""
+    submit_new_server(page, language, name, addresses, role=role, groups=groups)
+    join_new_machine(page, language, name, join, rights)
+
+
+def submit_new_server(
+    page: Page, language: str, name: str, addresses: Sequence[str], *, role: str, groups: Sequence[str] = ()
+) -> None:
+    """Fill in and submit the form that adds a member."""
     open_nodes(page, language)
     click(page, language, "servers.add")
     _describe_machine(page, language, name, addresses)
@@ -129,7 +130,6 @@ def add_server(
     for group in groups:
         page.get_by_role("checkbox", name=group, exact=True).check()
     click(page, language, "servers.add")
-    _join(page, language, name, join, rights)
 
 
 def replace_server(
@@ -147,7 +147,7 @@ def replace_server(
     _describe_machine(page, language, name, addresses)
     page.get_by_label(page_text(language, "action.type", word=old)).fill(old)
     click(page, language, "servers.replace")
-    _join(page, language, name, join, rights)
+    join_new_machine(page, language, name, join, rights)
 
 
 def _describe_machine(page: Page, language: str, name: str, addresses: Sequence[str]) -> None:
@@ -159,9 +159,10 @@ def _describe_machine(page: Page, language: str, name: str, addresses: Sequence[
         page.get_by_label(label, exact=True).fill(address)
 
 
-def _join(page: Page, language: str, name: str, join: RunCommand, rights: Rights) -> None:
+def join_new_machine(page: Page, language: str, name: str, join: RunCommand, rights: Rights) -> None:
+    """Run the displayed command with ``join``, and wait until the page reports that the machine is ready."""
     main = page.get_by_role("main")
-    command, failure = main.get_by_text(re.compile(r"^hasys join \S+$")), main.locator("[data-failure]")
+    command, failure = main.get_by_text(JOIN_COMMAND), main.locator("[data-failure]")
     wait_for(page, language, command.or_(failure).first, rights)
     assert command.is_visible(), main.inner_text()
     join(command.inner_text())

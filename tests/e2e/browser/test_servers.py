@@ -13,11 +13,12 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from hasys.lab import booted
-from hasys.lab.cluster import group_manifest
+from hasys.lab.cluster import group_manifest, hasys_command
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests.e2e.browser import servers as flows
-from tests.e2e.browser.servers import Rights, click, open_nodes, page_text, wait_for
+from tests.e2e.browser.recovery import page_text
+from tests.e2e.browser.servers import Rights, click, open_nodes, wait_for
 from tests.e2e.manual import browser as ui
 from tests.proofs import proves
 from tests.support.lab import replicated_directory as workload
@@ -130,6 +131,14 @@ def _finish_task(tab: Page, rights: Rights = ADMINISTRATOR) -> Locator:
     return ended
 
 
+def _remove(tab: Page, node: str) -> None:
+    open_nodes(tab, "en", node)
+    click(tab, "en", "servers.remove")
+    tab.get_by_label(f"Type {node} to confirm").fill(node)
+    ui.confirm(tab, "Remove node")
+    _finish_task(tab).get_by_role("button", name="Close").click()
+
+
 def test_patch_run_reboots_its_own_node_and_that_of_the_manager(site: Site, tab: Page) -> None:
     site.wait_ready_for_patching()
     command = "echo patched >>/root/runs"
@@ -172,11 +181,7 @@ def test_first_server_is_replaced_and_another_is_added_and_removed(site: Site, t
 
     flows.add_server(tab, "en", "n4", _addresses(n4), _run_on(n4), ADMINISTRATOR, groups=["shop"])
     site.assert_has_all_writes(n4)
-    open_nodes(tab, "en", "n4")
-    click(tab, "en", "servers.remove")
-    tab.get_by_label("Type n4 to confirm").fill("n4")
-    ui.confirm(tab, "Remove node")
-    wait_for(tab, "en", tab.locator("[data-task-state=Succeeded]"), ADMINISTRATOR)
+    _remove(tab, "n4")
     assert "n4" not in site.hasys("member", "list")
     site.assert_has_all_writes(n3)
 
@@ -199,6 +204,29 @@ def test_two_nodes_change_their_policy_and_replace_the_lost_peer(site: Site, tab
     _switch_to_korean(tab)
     flows.replace_server(tab, "ko", "n1", "n1", _addresses(successor), _run_on(successor), ADMINISTRATOR)
     site.assert_has_all_writes(successor)
+
+
+@pytest.mark.parametrize("site", [{"has_witness": False}], indirect=True)
+def test_mistyped_witness_is_removed_and_added_with_a_second_token(site: Site, tab: Page) -> None:
+    witness, command = site.boot("w"), tab.get_by_text(flows.JOIN_COMMAND)
+    flows.submit_new_server(tab, "en", "w", ["no address"], role="Witness")
+    wait_for(tab, "en", tab.locator("[data-failure]"), ADMINISTRATOR)
+    flows.submit_new_server(tab, "en", "w", ["10.77.0.99", "10.78.0.99"], role="Witness")
+    wait_for(tab, "en", command, ADMINISTRATOR)
+    ui.navigate(tab, "shop")
+    expect(tab.get_by_text(page_text("en", "policy.inProgress"))).to_be_visible()
+    assert "policy change" in site.lab.machines["n1"].run("sh", "-c", '"$@" doctor || true', "sh", *hasys_command())
+    _remove(tab, "w")
+
+    flows.submit_new_server(tab, "en", "w", _addresses(witness), role="Witness")
+    wait_for(tab, "en", command, ADMINISTRATOR)
+    first = command.inner_text()
+    click(tab, "en", "servers.newToken")
+    wait_for(tab, "en", command.filter(has_not_text=first), ADMINISTRATOR)
+    flows.join_new_machine(tab, "en", "w", _run_on(witness), ADMINISTRATOR)
+    site.wait_ready_for_patching()
+    site.lab.power_off("n1")
+    site.assert_has_all_writes(site.lab.machines["n2"])
 
 
 def test_downloaded_backup_is_restored_and_nodes_are_diagnosed(site: Site, tab: Page, tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ import { useI18n } from '../i18n/format'
 import { getNodeActions } from '../state/actions'
 import { useSnapshot } from '../state/liveStore'
 import { usePermissions } from '../state/permissions'
+import { isNodeRunning } from '../state/servers'
 import { type Cluster, isUnreachable } from '../state/snapshot'
 import { groupPath } from '../state/url'
 import classes from './Node.module.css'
@@ -52,6 +53,12 @@ function NodeContent({
   )
   const maintenance = node.maintenance && t('node.maintenance', { cause: node.maintenance })
   const warnings = [maintenance, node.message, node.guard?.message].filter(Boolean)
+  // For a node that is down, its replacement or removal is the likely next step, so the panel comes first.
+  const administration = permissions.operate && !unreachable && (
+    <Deferred>
+      <NodeAdministration cluster={cluster} node={node} />
+    </Deferred>
+  )
   return (
     <div className={`stack ${unreachable ? 'stale' : ''}`}>
       <PageHeader
@@ -77,6 +84,7 @@ function NodeContent({
             : t('node.idle', { node: node.name })}{' '}
         {warnings.length > 0 && <b className="warn">{warnings.join('; ')}</b>}
       </p>
+      {!isNodeRunning(node) && administration}
       <MetricCharts cluster={cluster.id} node={node.name} />
       <div className="tiles">
         {node.role !== 'Witness' && (
@@ -98,11 +106,7 @@ function NodeContent({
         <ProcessesPanel node={node} />
       </div>
       <QuarantinePanel cluster={cluster} node={node.name} />
-      {permissions.operate && !unreachable && (
-        <Deferred>
-          <NodeAdministration cluster={cluster} node={node} />
-        </Deferred>
-      )}
+      {isNodeRunning(node) && administration}
       <Panel title={t('group.events')} flush>
         <EventList events={events} />
       </Panel>
