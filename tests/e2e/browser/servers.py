@@ -55,7 +55,7 @@ def wait_for(
 ) -> None:
     """Wait until ``goal`` is visible. Confirm the password and approve tasks on the way, and call ``meanwhile``."""
     prompt = page.get_by_role("dialog", name=page_text(language, "confirm.title"))
-    approval, approved = page.get_by_text(re.compile(r"^hasys approve \S+$")), set()
+    approval, approved = page.get_by_text(re.compile(r"^hasys approve \S+$")), set[str]()
 
     def advance() -> bool:
         meanwhile()
