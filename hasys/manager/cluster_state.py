@@ -19,6 +19,7 @@ from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_use
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.manager.group_name_redaction import Redactor
 from hasys.manager.history.search_index_tokenizer import PUBLIC_REASONS, visibility_scope
+from hasys.manager.last_failovers import LastFailovers
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState
@@ -97,6 +98,7 @@ class ClusterState:
         self.supports_users = True
         """False if the cluster's version has no per-user permissions. Every user may then view everything."""
         self._last_event = (0, 0)
+        self._last_failovers = LastFailovers()
         self._changed_at: Mapping[str, int] = {}
         self.acknowledgements: dict[str, GroupAcknowledgement] = {}
         """The acknowledged problems, by group."""
@@ -179,6 +181,7 @@ class ClusterState:
                 if (position := event_position(change.object.event)) > self._last_event:
                     self._last_event = position
                     self._events.append((self._increment_revision(), change.object.event))
+                    self._last_failovers.observe(change.object.event)
                 continue
             if change.type == api.WatchResponse.DELETED:
                 self._objects.pop(ref, None)
@@ -207,7 +210,7 @@ class ClusterState:
 
     def _build_group_update(self, view: api.GroupView) -> pb.GroupNews:
         """Combine a group's view with its stored objects, and update or end its acknowledgement."""
-        update = pb.GroupNews(view=view)
+        update = pb.GroupNews(view=view, last_failover=self._last_failovers.get(view.name))
         if (previous := self.acknowledgements.pop(view.name, None)) and (
             current := previous.carry_over_to_state(view)
         ) is not None:

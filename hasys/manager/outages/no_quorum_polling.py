@@ -15,6 +15,7 @@ import grpc
 from hasys.api.client import Client
 from hasys.api.client.connection import ServerConnection, await_response
 from hasys.api.schema.prose_fields import set_prose
+from hasys.manager.outages.tracker import STATUS_TIMEOUT_SECONDS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import Phase
@@ -64,7 +65,25 @@ def merge_responses(responses: Mapping[str, api.StatusResponse]) -> api.StatusRe
             group.held_by, group.forced = view.held_by, view.forced
             group.active, group.phase = view.held_by, Phase.DEGRADED.value
             set_prose(group, reason=describe_serving_without_quorum(group.name, view.held_by, forced=view.forced))
+    for name, nodes in _simultaneous_holders(responses).items():
+        for group in merged.groups:
+            if group.name == name:
+                group.nodes.update(dict.fromkeys(nodes, "Active"))
     return merged
+
+
+def _simultaneous_holders(responses: Mapping[str, api.StatusResponse]) -> dict[str, list[str]]:
+    """Return the groups that provably serve on several nodes at the same time, with these nodes.
+
+    The last response of a failed node may still claim a group that another node has just taken over. A claim therefore
+    counts only if it has lasted longer than any response is kept. Farms report no duration, so they never count.
+    """
+    holders: dict[str, list[str]] = {}
+    for status in responses.values():
+        for view in status.groups:
+            if view.held_by and view.held_for.ToMilliseconds() / 1000 > STATUS_TIMEOUT_SECONDS:
+                holders.setdefault(view.name, []).append(view.held_by)
+    return {name: nodes for name, nodes in holders.items() if len(nodes) > 1}
 
 
 def describe_serving_without_quorum(group: str, node: str, *, forced: bool) -> str:

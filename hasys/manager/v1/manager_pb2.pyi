@@ -2047,6 +2047,7 @@ class GroupNews(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     REPLICATION_FIELD_NUMBER: _builtins.int
     ACKNOWLEDGED_FIELD_NUMBER: _builtins.int
+    LAST_FAILOVER_FIELD_NUMBER: _builtins.int
     SINCE_FIELD_NUMBER: _builtins.int
     INTERFACES_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
@@ -2071,6 +2072,10 @@ class GroupNews(_message.Message):
         """The acknowledgment of the group's current problem. Absent if there is none."""
 
     @_builtins.property
+    def last_failover(self) -> Global___Failover:
+        """Absent if the events that the cluster retains contain none."""
+
+    @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp:
         """When the group stopped serving, or began to serve without a majority. If absent, see view.since."""
 
@@ -2088,13 +2093,14 @@ class GroupNews(_message.Message):
         version: _builtins.int = ...,
         replication: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         acknowledged: Global___Acknowledgement | None = ...,
+        last_failover: Global___Failover | None = ...,
         since: _timestamp_pb2.Timestamp | None = ...,
         interfaces: _abc.Iterable[_builtins.str] | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "since", b"since", "view", b"view"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "last_failover", b"last_failover", "since", b"since", "view", b"view"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "addresses", b"addresses", "cause", b"cause", "codes", b"codes", "interfaces", b"interfaces", "labels", b"labels", "replication", b"replication", "since", b"since", "version", b"version", "view", b"view"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "addresses", b"addresses", "cause", b"cause", "codes", b"codes", "interfaces", b"interfaces", "labels", b"labels", "last_failover", b"last_failover", "replication", b"replication", "since", b"since", "version", b"version", "view", b"view"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2371,6 +2377,39 @@ class MovesResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MovesResponse: _TypeAlias = MovesResponse  # noqa: Y015
+
+@_typing.final
+class Failover(_message.Message):
+    """Describes a completed move that was forced or that a failure caused."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TIME_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    CAUSE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    """The node that took over."""
+    cause: _builtins.str
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def time(self) -> _timestamp_pb2.Timestamp: ...
+    def __init__(
+        self,
+        *,
+        time: _timestamp_pb2.Timestamp | None = ...,
+        node: _builtins.str = ...,
+        cause: _builtins.str = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "codes", b"codes", "node", b"node", "time", b"time"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Failover: _TypeAlias = Failover  # noqa: Y015
 
 @_typing.final
 class Move(_message.Message):

@@ -112,7 +112,7 @@ def test_web_manager(servers: Servers, page: Reader, browser: Browser) -> None:
     ui.expect_group(admin, "web")
 
     page.run_through("hasys manager revoke")
-    expect(admin.get_by_role("main").get_by_text(re.compile("was last seen at"))).to_be_visible()
+    expect(admin.get_by_role("main").get_by_text(re.compile("Its last response was at"))).to_be_visible()
     ui.navigate(admin, "shop")
     ui.click(admin, "Remove from manager")
     admin.get_by_label("Type shop to confirm").fill("shop")

@@ -39,6 +39,7 @@ function createFormatter(language: string, timeZone: string | undefined) {
   const dayFormat = createDateFormat({ month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit' })
   const dateFormat = createDateFormat({ year: 'numeric', month: 'short', day: 'numeric' })
   const fullFormat = createDateFormat({ dateStyle: 'medium', timeStyle: 'medium' })
+  const relativeFormat = new Intl.RelativeTimeFormat(language)
   const units = UNITS[language === 'ko' ? 'ko' : 'en']
   const numberFormats = [0, 1, 2, 3].map(
     (maximumFractionDigits) => new Intl.NumberFormat(language, { maximumFractionDigits }),
@@ -65,6 +66,13 @@ function createFormatter(language: string, timeZone: string | undefined) {
       if (ms < 2 * HOUR) return formatUnit(Math.floor(ms / MINUTE), 'min')
       if (ms < 2 * DAY) return formatUnit(Math.floor(ms / HOUR), 'h')
       return formatUnit(Math.floor(ms / DAY), 'd')
+    },
+    /** Format an age, for example as "5 minutes ago". Return an empty string if it is below one minute. */
+    ago(ms: number): string {
+      if (ms < MINUTE) return ''
+      return ms < 2 * HOUR
+        ? relativeFormat.format(-Math.floor(ms / MINUTE), 'minute')
+        : relativeFormat.format(-Math.floor(ms / HOUR), 'hour')
     },
     number: (value: number, digits: 0 | 1 | 2 | 3 = 0) => formatNumber(value, digits),
     percent: (value: number) => `${Math.round(value)} %`,

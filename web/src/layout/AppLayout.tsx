@@ -16,11 +16,12 @@ import { prefetchPages } from '../pages/lazyPage'
 import { useIsStale } from '../state/liveStore'
 import { useUrlParam } from '../state/url'
 import { useUpdateVisitor, useVisitor } from '../state/visitor'
+import { SoundMenuItem, SoundToggle } from './AlarmSound'
 import classes from './AppLayout.module.css'
 import { Banners, LiveIndicator } from './Banners'
 import { DemoControls } from './DemoControls'
 import { ErrorBoundary } from './ErrorBoundary'
-import { HelpButton } from './HelpButton'
+import { HelpButton, HelpMenuItem } from './HelpButton'
 import { LanguageToggle, ThemeToggle } from './Preferences'
 import { SearchButton } from './SearchButton'
 import { Sidebar } from './Sidebar'
@@ -46,13 +47,15 @@ export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
   }, [path])
   if (wall)
     return (
-      <main id="content" className={stale ? 'stale' : undefined}>
+      <main id="content">
         <Banners managerUpgraded={managerUpgraded} />
-        <ErrorBoundary path={path}>
-          <Suspense fallback={<PageLoader />}>
-            <PageRoutes />
-          </Suspense>
-        </ErrorBoundary>
+        <div className={stale ? 'stale' : undefined}>
+          <ErrorBoundary path={path}>
+            <Suspense fallback={<PageLoader />}>
+              <PageRoutes />
+            </Suspense>
+          </ErrorBoundary>
+        </div>
       </main>
     )
   return (
@@ -79,6 +82,7 @@ export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
           <LiveIndicator />
           <LanguageToggle />
           <ThemeToggle />
+          <SoundToggle />
           <HelpButton />
           <UserMenu />
         </div>
@@ -150,6 +154,8 @@ function UserMenu() {
         <Menu.Item component={Link} href="/account" leftSection={<IconSettings size={16} />}>
           {t('layout.account')}
         </Menu.Item>
+        <SoundMenuItem />
+        <HelpMenuItem />
         <Menu.Item
           leftSection={<IconLogout size={16} />}
           onClick={() => rpc(Door.method.logout, {}).then(updateVisitor, () => location.reload())}

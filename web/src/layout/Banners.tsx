@@ -1,16 +1,17 @@
-// Warnings that tell the user whether the page can be trusted.
+// The banners above every page: problems in the clusters, and whether the page can be trusted.
 import { Alert, Button } from '@mantine/core'
 import IconPlugConnectedX from '@tabler/icons-react/icons/IconPlugConnectedX'
-import { Link, useLocation } from 'wouter'
+import { useLocation } from 'wouter'
 import { useI18n } from '../i18n/format'
 import { useIsStale, useSnapshot, useSnapshotAge } from '../state/liveStore'
 import { isUnreachable } from '../state/snapshot'
-import { clusterPath } from '../state/url'
 import { useVisitor } from '../state/visitor'
+import { AlarmSound } from './AlarmSound'
+import { AlertBanners } from './AlertBanners'
 import classes from './Banners.module.css'
 import { DeliveryWarning } from './DeliveryWarning'
-
-const MAX_NAMED_CLUSTERS = 3
+import { useAlerts } from './useAlerts'
+import { useTabAlert } from './useTabAlert'
 
 /** Show in the header whether the data is live, or else how old it is. */
 export function LiveIndicator() {
@@ -31,7 +32,7 @@ export function LiveIndicator() {
 }
 
 export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
-  const { t, time, duration } = useI18n()
+  const { t, time } = useI18n()
   const snapshot = useSnapshot()
   const stale = useIsStale()
   const { administrator } = useVisitor()
@@ -42,17 +43,21 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
     (cluster) =>
       cluster.outdated && !isUnreachable(cluster) && pageClusterId === encodeURIComponent(cluster.id),
   )
-  const unreachable = [...snapshot.clusters.values()].filter(
-    (cluster) =>
-      isUnreachable(cluster) && (!pageClusterId || pageClusterId === encodeURIComponent(cluster.id)),
-  )
+  const alerts = useAlerts()
+  useTabAlert(alerts)
   return (
     <div className={classes.banners} aria-live="polite">
       {stale && (
-        <Alert color="red" icon={<IconPlugConnectedX />} title={t('layout.lost')}>
-          {snapshot.time ? t('layout.lostSince', { time: time(snapshot.time) }) : t('layout.never')}
-        </Alert>
+        <div className={classes.alert} data-level="critical" role="alert">
+          <IconPlugConnectedX size={22} aria-hidden />
+          <div className={classes.text}>
+            <p className={classes.title}>{t('layout.lost')}</p>
+            <p>{snapshot.time ? t('layout.lostSince', { time: time(snapshot.time) }) : t('layout.never')}</p>
+          </div>
+        </div>
       )}
+      <AlertBanners alerts={alerts} pageClusterId={pageClusterId} />
+      <AlarmSound alerts={alerts} />
       {managerUpgraded && (
         <Alert color="sea" title={t('layout.managerUpgraded')}>
           <Button size="compact-sm" onClick={() => location.reload()}>
@@ -69,29 +74,6 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
         <Alert color="orange">{t('layout.clusterOutdated', { name: outdated.name })}</Alert>
       )}
       {administrator && path !== '/notifications' && <DeliveryWarning />}
-      {!stale &&
-        unreachable.slice(0, MAX_NAMED_CLUSTERS).map((cluster) => (
-          <p key={cluster.id} className={classes.warning} data-health="alone">
-            <IconPlugConnectedX size={18} aria-hidden />
-            <span>
-              <Link href={clusterPath(cluster.id)} className={classes.name}>
-                {cluster.name}
-              </Link>{' '}
-              {cluster.lastSeen
-                ? t('layout.unreachableSince', {
-                    time: time(cluster.lastSeen),
-                    for: duration(snapshot.time - cluster.lastSeen),
-                  })
-                : t('layout.neverReached')}{' '}
-              <span className="quiet">{cluster.error}</span>
-            </span>
-          </p>
-        ))}
-      {!stale && unreachable.length > MAX_NAMED_CLUSTERS && (
-        <p className="quiet small">
-          {t('layout.moreUnreachable', { count: unreachable.length - MAX_NAMED_CLUSTERS })}
-        </p>
-      )}
     </div>
   )
 }

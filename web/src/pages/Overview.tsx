@@ -13,9 +13,17 @@ import { type Column, Table } from '../components/Table'
 import type { Acknowledgement } from '../generated/hasys/manager/v1/manager_pb'
 import { useFailoverText } from '../i18n/failoverText'
 import { useI18n } from '../i18n/format'
+import { FAILOVER_SHOWN_MS, getFailoverTime } from '../state/alerts'
 import { isInBusinessGroup } from '../state/businessGroups'
-import { CONDITIONS, type Condition, canFailOver, type GroupRow, getGroupRows } from '../state/health'
-import { useSnapshot } from '../state/liveStore'
+import {
+  CONDITIONS,
+  type Condition,
+  canFailOver,
+  type GroupRow,
+  getGroupRows,
+  needsAttention,
+} from '../state/health'
+import { useAgeInMinutes, useSnapshot } from '../state/liveStore'
 import { groupPath, nodePath, useUrlParam } from '../state/url'
 import { useVisitor } from '../state/visitor'
 
@@ -147,10 +155,11 @@ const MAX_HEADLINE_SENTENCES = 2
 /** Summarize the health of all groups in a headline. */
 function Headline({ counts, loaded }: { counts: Counts; loaded: boolean }) {
   const { t } = useI18n()
-  const problems = (['failed', 'alone', 'degraded', 'silent', 'moving'] as const).filter(
+  const problems = (['failed', 'degraded', 'alone', 'silent', 'moving'] as const).filter(
     (condition) => counts[condition] > 0,
   )
   const total = CONDITIONS.reduce((sum, condition) => sum + counts[condition], counts.cared)
+  const [worst] = problems
   const text =
     !loaded || !total
       ? t('menu.overview')
@@ -163,7 +172,13 @@ function Headline({ counts, loaded }: { counts: Counts; loaded: boolean }) {
           ? t('overview.acknowledged', { count: counts.cared })
           : t('overview.well', { count: counts.well })
   return (
-    <Title order={1} size="h3" aria-live="polite">
+    <Title
+      order={1}
+      size="h3"
+      aria-live="polite"
+      data-health={worst}
+      c={worst && needsAttention(worst) ? 'var(--health)' : undefined}
+    >
       {text}
     </Title>
   )
@@ -194,7 +209,7 @@ function useColumns(
   hasBusinessGroups: boolean,
   narrow: boolean,
 ): Column<GroupRow>[] {
-  const { t, time } = useI18n()
+  const { t } = useI18n()
   const failoverText = useFailoverText()
   return useMemo(() => {
     const getLocation = (row: GroupRow) =>
@@ -237,15 +252,13 @@ function useColumns(
       {
         id: 'node',
         header: t('overview.runsOn'),
-        width: narrow ? 84 : 176,
+        width: narrow ? 84 : 216,
         sortValue: (row) => row.view.active,
         cell: (row) =>
           row.view.active ? (
             <>
               <Link href={nodePath(row.cluster.id, row.view.active)}>{row.view.active}</Link>{' '}
-              <span className="quiet small wide">
-                {t('overview.since', { time: time(row.details.since ?? row.view.since) })}
-              </span>
+              <ActiveSince row={row} />
             </>
           ) : (
             <span className="quiet">{t('overview.noNode')}</span>
@@ -285,7 +298,26 @@ function useColumns(
       },
     ]
     return columns.filter((column) => column !== false)
-  }, [hasManyClusters, hasBusinessGroups, narrow, t, time, failoverText])
+  }, [hasManyClusters, hasBusinessGroups, narrow, t, failoverText])
+}
+
+/** Show how long ago the group failed over to its node, if that is recent, or else since when it runs there. */
+function ActiveSince({ row }: { row: GroupRow }) {
+  const { t, time, ago } = useI18n()
+  const failedOverAt = getFailoverTime(row)
+  // Only a change of the minute renders the cell again.
+  const age = useAgeInMinutes(failedOverAt) * 60_000
+  if (failedOverAt && age < FAILOVER_SHOWN_MS && row.details.lastFailover?.node === row.view.active)
+    return (
+      <span className="warn small wide" title={row.details.lastFailover.cause}>
+        {t('alert.failedOver', { ago: ago(age) || t('alert.justNow') })}
+      </span>
+    )
+  return (
+    <span className="quiet small wide">
+      {t('overview.since', { time: time(row.details.since ?? row.view.since) })}
+    </span>
+  )
 }
 
 /** Show which user has acknowledged the problem. */

@@ -21,16 +21,17 @@ let renderTimer: ReturnType<typeof setTimeout> | undefined
 
 /** Render immediately after an idle period, and batch the updates that follow closely. */
 function scheduleRender() {
-  if (renderTimer !== undefined) return
   const render = () => {
+    clearTimeout(renderTimer)
     renderTimer = undefined
     lastRenderAt = performance.now()
     renderedSnapshot = snapshot
     for (const listener of listeners) listener()
   }
   const remaining = lastRenderAt + RENDER_INTERVAL_MS - performance.now()
+  // A background tab can delay a timer by a minute, so an overdue render does not wait for the pending one.
   if (remaining <= 0) render()
-  else renderTimer = setTimeout(render, remaining)
+  else renderTimer ??= setTimeout(render, remaining)
 }
 
 function subscribe(listener: () => void) {
@@ -102,6 +103,11 @@ export function useSnapshotAge(): number {
     const age = Math.floor((now - lastMessageAt) / 1000)
     return age < 2 ? 0 : age
   })
+}
+
+/** Return the whole minutes since `time` by the manager's clock, or 0 if `time` is 0. */
+export function useAgeInMinutes(time: number): number {
+  return useSyncExternalStore(subscribe, () => time && Math.floor((renderedSnapshot.time - time) / 60_000))
 }
 
 /** Return whether the displayed data is too old to be trusted. */

@@ -1,0 +1,127 @@
+import IconAlertOctagon from '@tabler/icons-react/icons/IconAlertOctagon'
+import IconAlertTriangle from '@tabler/icons-react/icons/IconAlertTriangle'
+import IconArrowsExchange from '@tabler/icons-react/icons/IconArrowsExchange'
+import { useState } from 'react'
+import { Link, useLocation } from 'wouter'
+import { useI18n } from '../i18n/format'
+import type { Alert } from '../state/alerts'
+import { useSnapshot } from '../state/liveStore'
+import { clusterPath, groupPath } from '../state/url'
+import {
+  describeCauses,
+  describeNextStep,
+  describeTitle,
+  getLastFailoverTime,
+  isClusterAlert,
+} from './alertText'
+import classes from './Banners.module.css'
+import { useDismissedFailovers } from './useAlerts'
+
+const MAX_ALERTS = 3
+const MAX_CAUSES = 3
+/** After this time, only the overview reports a failover. */
+const FAILOVER_EVERYWHERE_MS = 3_600_000
+const LEVELS = {
+  critical: { health: 'failed', Icon: IconAlertOctagon, link: 'recover' },
+  warning: { health: 'alone', Icon: IconAlertTriangle, link: 'inspect' },
+  notice: { health: 'moving', Icon: IconArrowsExchange, link: 'timeline' },
+}
+
+/** Show the worst alerts. A page about one cluster shows only the critical alerts of the other clusters. */
+export function AlertBanners({ alerts, pageClusterId }: { alerts: Alert[]; pageClusterId?: string }) {
+  const { t } = useI18n()
+  const [expanded, setExpanded] = useState(false)
+  const [path] = useLocation()
+  const now = useSnapshot().time
+  const isOutdated = (alert: Alert) =>
+    alert.kind === 'failover' && path !== '/' && now - getLastFailoverTime(alert) > FAILOVER_EVERYWHERE_MS
+  const relevant = alerts.filter((alert) => !isOutdated(alert)).filter(
+    ({ level, cluster }) =>
+      level === 'critical' || !pageClusterId || pageClusterId === encodeURIComponent(cluster.id),
+  )
+  if (!relevant.length) return null
+  const hidden = relevant.length - MAX_ALERTS
+  return (
+    <section className={classes.list} aria-label={t('alert.region')}>
+      {(expanded ? relevant : relevant.slice(0, MAX_ALERTS)).map((alert) => (
+        <AlertBanner key={alert.key} alert={alert} />
+      ))}
+      {hidden > 0 && (
+        <p className="small">
+          <button type="button" className={classes.action} onClick={() => setExpanded(!expanded)}>
+            {expanded ? t('alert.fewer') : t('alert.more', { count: hidden })}
+          </button>
+        </p>
+      )}
+    </section>
+  )
+}
+
+/** Return the path of the page that has the details of an alert and the actions that resolve it. */
+function getTargetPath(alert: Alert): string {
+  const { kind, cluster, rows } = alert
+  if (kind === 'failover') return '/moves'
+  return rows[0] && !isClusterAlert(alert) ? groupPath(cluster.id, rows[0].name) : clusterPath(cluster.id)
+}
+
+function AlertBanner({ alert }: { alert: Alert }) {
+  const i18n = useI18n()
+  const { t, time } = i18n
+  const [path] = useLocation()
+  const snapshot = useSnapshot()
+  const [, setDismissed] = useDismissedFailovers()
+  const [showsAllCauses, setShowsAllCauses] = useState(false)
+  const { kind, level, cluster, rows, acknowledged } = alert
+  const { health, Icon, link } = LEVELS[level]
+  const causes = describeCauses(alert, i18n)
+  const nextStep = describeNextStep(alert, i18n)
+  const target = getTargetPath(alert)
+  const since = kind === 'down' && rows.length === 1 ? time(rows[0]?.details.since) : ''
+  const details = [
+    snapshot.clusters.size > 1 && !isClusterAlert(alert) && cluster.name,
+    since && t('alert.since', { time: since }),
+  ].filter(Boolean)
+  const handlers = acknowledged ? [...new Set(rows.map((row) => row.details.acknowledged?.person))] : []
+  const dismiss = () =>
+    setDismissed((previous) => ({ ...previous, [cluster.id]: getLastFailoverTime(alert) }))
+  return (
+    <div className={classes.alert} data-health={health} data-level={acknowledged ? 'acknowledged' : level}>
+      <Icon size={22} aria-hidden />
+      <div className={classes.text}>
+        <p className={classes.title}>
+          {describeTitle(alert, snapshot.time, i18n)}
+          {details.length > 0 && <span className={classes.detail}> {details.join(' · ')}</span>}
+        </p>
+        {(showsAllCauses ? causes : causes.slice(0, MAX_CAUSES)).map((cause) => (
+          <p key={cause}>{cause}</p>
+        ))}
+        <p className={classes.actions}>
+          {acknowledged ? (
+            <span>{t('alert.handled', { names: handlers.join(', ') })}</span>
+          ) : (
+            nextStep && (
+              <span>
+                <b>{t('alert.next')}</b> {nextStep}
+              </span>
+            )
+          )}
+          {target !== path && (
+            <Link href={target} className={classes.action}>
+              {t(`alert.${kind === 'unreachable' ? 'inspect' : link}`)}
+            </Link>
+          )}
+          {causes.length > MAX_CAUSES && !showsAllCauses && (
+            <button type="button" className={classes.action} onClick={() => setShowsAllCauses(true)}>
+              {t('alert.moreCauses')}
+            </button>
+          )}
+          {kind === 'failover' && (
+            <button type="button" className={classes.action} onClick={dismiss}>
+              {t('alert.dismiss')}
+            </button>
+          )}
+        </p>
+      </div>
+    </div>
+  )
+}

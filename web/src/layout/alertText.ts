@@ -1,0 +1,90 @@
+// The sentences of an alert: what has happened, why, and what to do next.
+import type { useI18n } from '../i18n/format'
+import { type Alert, getActiveNodes, getFailoverTime, getLostNodes } from '../state/alerts'
+import type { GroupRow } from '../state/health'
+
+type I18n = Pick<ReturnType<typeof useI18n>, 't' | 'time' | 'ago' | 'translateLabel'>
+
+const MAX_NAMES = 5
+
+function listNames(names: readonly string[], { t }: I18n): string {
+  const shown = names.slice(0, MAX_NAMES).join(', ')
+  return names.length > MAX_NAMES
+    ? t('alert.andMore', { names: shown, number: names.length - MAX_NAMES })
+    : shown
+}
+
+const getNames = (rows: readonly GroupRow[]) => rows.map((row) => row.displayName)
+
+export const getLastFailoverTime = (alert: Alert) => Math.max(0, ...alert.rows.map(getFailoverTime))
+
+/** Return whether the alert is about the cluster as a whole. */
+export const isClusterAlert = ({ kind }: Alert) => ['sites', 'quorum', 'unreachable', 'nodes'].includes(kind)
+
+export function describeTitle(alert: Alert, now: number, { t, ago }: I18n): string {
+  const { kind, cluster, rows } = alert
+  if (isClusterAlert(alert)) return t(`alert.${kind}`, { cluster: cluster.name })
+  const age = kind === 'failover' ? ago(now - getLastFailoverTime(alert)) || t('alert.justNow') : ''
+  if (rows.length > 1) return t(`alert.${kind}Many`, { count: rows.length, ago: age })
+  return t(`alert.${kind}`, {
+    group: rows[0]?.displayName,
+    node: rows[0]?.details.lastFailover?.node,
+    ago: age,
+  })
+}
+
+function getGroupCause({ kind }: Alert, { view, details }: GroupRow, i18n: I18n): string {
+  if (kind === 'split') return i18n.t('alert.splitCause', { names: getActiveNodes(view).join(', ') })
+  if (kind === 'failover') return details.lastFailover?.cause ?? ''
+  if (kind === 'alone') return view.alone || view.reason || i18n.t('failover.alone')
+  return view.reason || i18n.translateLabel(view.phase)
+}
+
+/** Return one line for each distinct cause, the most common one first. */
+export function describeCauses(alert: Alert, i18n: I18n): string[] {
+  const { t, time } = i18n
+  const { kind, cluster, rows } = alert
+  if (kind === 'sites') return [t('alert.sitesCause', { node: cluster.view?.rival })]
+  if (kind === 'unreachable')
+    return [
+      cluster.error,
+      cluster.lastSeen ? t('alert.lastSeen', { time: time(cluster.lastSeen) }) : t('alert.neverSeen'),
+    ].filter(Boolean)
+  if (kind === 'nodes') return []
+  if (kind === 'quorum') {
+    const lists = {
+      lostNodes: getLostNodes(cluster),
+      downGroups: getNames(rows.filter((row) => !row.view.heldBy)),
+      servingGroups: getNames(rows.filter((row) => row.view.heldBy)),
+    }
+    const sentences = Object.entries(lists)
+      .filter(([, names]) => names.length)
+      .map(([key, names]) => t(`alert.${key}`, { names: listNames(names, i18n) }))
+    return [sentences.join(' ')]
+  }
+  const rowsByCause = new Map<string, GroupRow[]>()
+  for (const row of rows) {
+    const cause = getGroupCause(alert, row, i18n)
+    const sameCause = rowsByCause.get(cause)
+    if (sameCause) sameCause.push(row)
+    else rowsByCause.set(cause, [row])
+  }
+  return [...rowsByCause]
+    .sort(([, a], [, b]) => b.length - a.length)
+    .map(([cause, affected]) =>
+      rows.length > 1 ? `${listNames(getNames(affected), i18n)}: ${cause}` : cause,
+    )
+}
+
+/** Return the recommended action, or an empty string if none is needed. */
+export function describeNextStep({ kind, cluster, rows }: Alert, i18n: I18n): string {
+  const { t } = i18n
+  if (kind === 'failover') return ''
+  const lost = getLostNodes(cluster).filter(
+    (node) => kind === 'nodes' || rows.some(({ view }) => node in view.nodes || node in view.hindered),
+  )
+  const names = listNames(lost, i18n)
+  if (kind === 'down' && rows.some(({ view }) => view.phase === 'Failed')) return t('alert.downNextRetry')
+  if ((kind === 'down' || kind === 'alone') && names) return t(`alert.${kind}NextLost`, { names })
+  return t(`alert.${kind}Next`, { names })
+}

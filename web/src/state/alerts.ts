@@ -1,0 +1,140 @@
+// Pure functions that reduce the snapshot to the few alerts that the banner, the tab and the sound report.
+import { timestampMs } from '@bufbuild/protobuf/wkt'
+import type { GroupView } from '../generated/hasys/v1/api_pb'
+import { type GroupRow, getGroupRowsByCluster } from './health'
+import { type Cluster, isAccessDenied, isUnreachable, type Snapshot } from './snapshot'
+
+/**
+ * The kinds of alerts, worst first. `delay` is the time in milliseconds for which a problem must last before
+ * it is shown, so that an election or a switchover raises no alert.
+ */
+const KINDS = {
+  sites: { level: 'critical', delay: 0 },
+  split: { level: 'critical', delay: 0 },
+  quorum: { level: 'critical', delay: 2000 },
+  down: { level: 'critical', delay: 2000 },
+  unreachable: { level: 'critical', delay: 2000 },
+  moving: { level: 'warning', delay: 30_000 },
+  degraded: { level: 'warning', delay: 5000 },
+  alone: { level: 'warning', delay: 5000 },
+  nodes: { level: 'warning', delay: 5000 },
+  failover: { level: 'notice', delay: 0 },
+} as const
+export type AlertKind = keyof typeof KINDS
+const KIND_ORDER = Object.keys(KINDS)
+
+/** How long the banner and the overview report a failover. */
+export const FAILOVER_SHOWN_MS = 12 * 3_600_000
+
+/** One kind of problem in one cluster, with all groups that have it. */
+export interface Alert {
+  readonly key: string
+  readonly kind: AlertKind
+  readonly level: (typeof KINDS)[AlertKind]['level']
+  readonly cluster: Cluster
+  readonly rows: readonly GroupRow[]
+  /** True if users have acknowledged the problem of every affected group. */
+  readonly acknowledged: boolean
+}
+
+/** Return the time of the group's last failover in milliseconds, or 0 if none is known. */
+export function getFailoverTime(row: GroupRow): number {
+  const time = row.details.lastFailover?.time
+  return time ? timestampMs(time) : 0
+}
+
+export function getActiveNodes(view: GroupView): string[] {
+  return Object.keys(view.nodes)
+    .filter((node) => view.nodes[node] === 'Active')
+    .sort()
+}
+
+export function getLostNodes(cluster: Cluster): string[] {
+  return [...cluster.nodes.values()].filter((node) => node.state === 'Lost').map((node) => node.name)
+}
+
+/** Return whether the group lacks a standby that it should have. A pause or a single node is intentional. */
+function hasLostRedundancy({ condition, view }: GroupRow): boolean {
+  if (condition !== 'alone' || view.redundant || view.inMaintenance) return false
+  return Object.keys({ ...view.nodes, ...view.hindered }).length > 1
+}
+
+function getClusterAlerts(cluster: Cluster, rows: GroupRow[], failoversAfter: number): Alert[] {
+  const alerts: Alert[] = []
+  const add = (kind: AlertKind, affected: GroupRow[] = []) => {
+    const acknowledged = affected.length > 0 && affected.every((row) => row.acknowledged)
+    alerts.push({
+      key: `${cluster.id}/${kind}`,
+      kind,
+      level: KINDS[kind].level,
+      cluster,
+      rows: affected,
+      // Two Actives can lose data, which the acknowledgement of an earlier problem does not cover.
+      acknowledged: acknowledged && kind !== 'split' && kind !== 'failover',
+    })
+  }
+  const addGroups = (kind: AlertKind, isAffected: (row: GroupRow) => boolean) => {
+    const affected = rows.filter(isAffected)
+    if (affected.length) add(kind, affected)
+  }
+  if (isUnreachable(cluster)) add('unreachable')
+  if (isUnreachable(cluster) || isAccessDenied(cluster) || !cluster.view) return alerts
+  if (cluster.view.rival) add('sites')
+  addGroups('split', ({ view }) => !!view.heldBy && view.mode !== 'Farm' && getActiveNodes(view).length > 1)
+  if (!cluster.view.quorum) {
+    const expectedToRun = rows.filter((row) => row.condition !== 'stopped')
+    add('quorum', expectedToRun)
+    return alerts
+  }
+  addGroups('down', (row) => row.condition === 'failed')
+  addGroups('moving', (row) => row.condition === 'moving')
+  addGroups('degraded', (row) => row.condition === 'degraded' && !row.acknowledged && !row.view.inMaintenance)
+  addGroups('alone', (row) => !row.acknowledged && hasLostRedundancy(row))
+  // The alerts of the groups name the lost nodes. This one is for a node that no group needs, like a witness.
+  const isNeeded = (node: string) =>
+    rows.some(({ view }) => !view.stopped && !view.redundant && (node in view.nodes || node in view.hindered))
+  if (getLostNodes(cluster).some((node) => !isNeeded(node))) add('nodes')
+  addGroups('failover', (row) => row.condition !== 'stopped' && getFailoverTime(row) > failoversAfter)
+  return alerts
+}
+
+/** Return the alerts of all clusters, worst first. `dismissed` holds the last dismissed failover by cluster. */
+export function getAlerts(snapshot: Snapshot, dismissed: Readonly<Record<string, number>> = {}): Alert[] {
+  const rowsByCluster = getGroupRowsByCluster(snapshot)
+  const getRank = (alert: Alert) =>
+    KIND_ORDER.indexOf(alert.acknowledged ? 'unreachable' : alert.kind) + Number(alert.acknowledged) / 2
+  return [...snapshot.clusters.values()]
+    .flatMap((cluster) =>
+      getClusterAlerts(
+        cluster,
+        rowsByCluster.get(cluster.id) ?? [],
+        Math.max(snapshot.time - FAILOVER_SHOWN_MS, dismissed[cluster.id] ?? 0),
+      ),
+    )
+    .sort((a, b) => getRank(a) - getRank(b) || a.cluster.name.localeCompare(b.cluster.name))
+}
+
+/** The time at which each current alert is due to be shown, by its key. */
+export type DueTimes = ReadonlyMap<string, number>
+
+/**
+ * Return when each alert is due. Without `previous`, the page has just loaded and the age of the problems is
+ * unknown, so they are due at once. A group that is merely starting is not a problem yet.
+ */
+export function updateDueTimes(previous: DueTimes | undefined, alerts: Alert[], now: number): DueTimes {
+  return new Map(
+    alerts.map(({ key, kind }) => [
+      key,
+      previous?.get(key) ?? (previous || kind === 'moving' ? now + KINDS[kind].delay : 0),
+    ]),
+  )
+}
+
+/** Return one identifier for each problem that should sound the alarm, so that muting covers only these. */
+export function getAlarmCauses(alerts: readonly Alert[]): string[] {
+  return alerts
+    .filter((alert) => alert.level === 'critical' && !alert.acknowledged)
+    .flatMap(({ key, kind, rows }) =>
+      kind === 'down' ? rows.filter((row) => !row.acknowledged).map((row) => `${key}/${row.name}`) : [key],
+    )
+}

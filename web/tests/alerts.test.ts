@@ -1,0 +1,112 @@
+import { readFileSync } from 'node:fs'
+import { create, type MessageInitShape } from '@bufbuild/protobuf'
+import { timestampFromMs } from '@bufbuild/protobuf/wkt'
+import i18next from 'i18next'
+import { expect, test } from 'vitest'
+import { type ClusterNewsSchema, LiveSchema } from '../src/generated/hasys/manager/v1/manager_pb'
+import { getFormatter } from '../src/i18n/format'
+import { describeCauses, describeNextStep, describeTitle } from '../src/layout/alertText'
+import { FAILOVER_SHOWN_MS, getAlarmCauses, getAlerts, updateDueTimes } from '../src/state/alerts'
+import { applyMessage, EMPTY_SNAPSHOT } from '../src/state/snapshot'
+
+const NOW = 1_780_000_000_000
+const t = await i18next.init({
+  lng: 'en',
+  interpolation: { escapeValue: false },
+  resources: { en: { translation: { alert: JSON.parse(readFileSync('src/i18n/en/alert.json', 'utf8')) } } },
+})
+const i18n = { t, translateLabel: String, ...getFormatter('en', 'UTC') }
+
+const healthy = { phase: 'Running', active: 'n1', redundant: true, nodes: { n1: 'Active', n2: 'Standby' } }
+const down = { phase: 'Blocked', active: '', redundant: false, reason: 'no node can run it' }
+const acknowledged = { acknowledged: { person: 'kim' } }
+const group = (name: string, view = {}, details = {}) => ({ view: { name, ...healthy, ...view }, ...details })
+
+function snapshotOf(
+  groups: ReturnType<typeof group>[],
+  cluster: MessageInitShape<typeof ClusterNewsSchema> = {},
+) {
+  const base = { id: 'shop', role: 'Viewer', view: { quorum: true }, groups }
+  const clusters = [Object.assign(base, cluster)]
+  return applyMessage(EMPTY_SNAPSHOT, create(LiveSchema, { time: timestampFromMs(NOW), clusters }))
+}
+const alertsOf = (...parts: Parameters<typeof snapshotOf>) => getAlerts(snapshotOf(...parts))
+const kindsOf = (...parts: Parameters<typeof snapshotOf>) => alertsOf(...parts).map((alert) => alert.kind)
+const textsOf = (...parts: Parameters<typeof snapshotOf>) =>
+  alertsOf(...parts).flatMap((alert) => [
+    describeTitle(alert, NOW, i18n),
+    ...describeCauses(alert, i18n),
+    describeNextStep(alert, i18n),
+  ])
+
+test('intentional states raise no alert', () => {
+  const groups = [
+    group('healthy'),
+    group('stopped', { ...down, phase: 'Stopped', stopped: true }),
+    group('paused', { paused: true }),
+    group('manual', { failoverMode: 'Manual' }),
+    group('maintained', { phase: 'Degraded', inMaintenance: true, redundant: false }),
+    group('single', { redundant: false, nodes: { n1: 'Active' } }),
+  ]
+  expect(kindsOf(groups)).toEqual([])
+})
+
+test('500 groups with the same cause make one short alert', () => {
+  const groups = Array.from({ length: 500 }, (_, index) => group(`g${100 + index}`, down))
+  expect(textsOf(groups, { nodes: [{ name: 'n2', state: 'Lost' }] })).toEqual([
+    '500 groups are down',
+    'g100, g101, g102, g103, g104 and 495 more: no node can run it',
+    'Power on or reconnect n2. If that is not possible, force a failover.',
+  ])
+})
+
+test('a lost quorum is one alert that names the groups that should be serving', () => {
+  const groups = [group('db', { heldBy: 'n1' }), group('old', { ...down, stopped: true }), group('web', down)]
+  const cluster = { view: { quorum: false }, nodes: [{ name: 'n2', state: 'Lost' }] }
+  expect(textsOf(groups, cluster).slice(0, -1)).toEqual([
+    'Cluster shop has lost its quorum',
+    'Unreachable nodes: n2. Not serving: web. Still serving: db.',
+  ])
+})
+
+test('two Actives are critical, except in a farm', () => {
+  const both = { heldBy: 'n1', nodes: { n1: 'Active', n2: 'Active' } }
+  const cluster = { view: { quorum: false } }
+  expect(getAlarmCauses(alertsOf([group('web', both, acknowledged)], cluster))).toEqual(['shop/split'])
+  expect(kindsOf([group('web', { ...both, mode: 'Farm' })], cluster)).toEqual(['quorum'])
+  expect(kindsOf([], { view: { quorum: true, rival: 'dr1' } })).toEqual(['sites'])
+})
+
+test('the outdated groups of an unreachable cluster raise no alert of their own', () => {
+  expect(kindsOf([group('web', down)], { trouble: 'no route' })).toEqual(['unreachable'])
+})
+
+test('a lost node is reported once', () => {
+  const lost = (name: string) => ({ nodes: [{ name, state: 'Lost' }] })
+  expect(kindsOf([group('web')], lost('witness'))).toEqual(['nodes'])
+  expect(kindsOf([group('web', { redundant: false })], lost('n2'))).toEqual(['alone'])
+})
+
+test('an acknowledgement ends the sound and a warning, but a group that is down stays in the banner', () => {
+  const groups = [group('db', { redundant: false }, acknowledged), group('web', down, acknowledged)]
+  expect(alertsOf(groups)).toMatchObject([{ kind: 'down', acknowledged: true }])
+  expect(getAlarmCauses(alertsOf(groups))).toEqual([])
+  expect(getAlarmCauses(alertsOf([...groups, group('mail', down)]))).toEqual(['shop/down/mail'])
+})
+
+test('a failover is reported until it is dismissed or old', () => {
+  const failedOver = (age: number) => [
+    group('web', {}, { lastFailover: { time: timestampFromMs(NOW - age), node: 'n1', cause: 'n2 is lost' } }),
+  ]
+  expect(textsOf(failedOver(310_000))).toEqual(['web failed over to n1 5 minutes ago', 'n2 is lost', ''])
+  expect(getAlerts(snapshotOf(failedOver(5000)), { shop: NOW - 5000 })).toEqual([])
+  expect(getAlerts(snapshotOf(failedOver(5000)), { shop: NOW - 6000 })).toHaveLength(1)
+  expect(kindsOf(failedOver(FAILOVER_SHOWN_MS))).toEqual([])
+})
+
+test('a new problem is shown after a delay, and one that the page loads with at once', () => {
+  const alerts = alertsOf([group('db', { phase: 'Starting' }), group('web', down)])
+  expect([...updateDueTimes(undefined, alerts, NOW).values()]).toEqual([0, NOW + 30_000])
+  const due = updateDueTimes(new Map(), alerts, NOW)
+  expect([...updateDueTimes(due, alerts, NOW + 1000).values()]).toEqual([NOW + 2000, NOW + 30_000])
+})
