@@ -373,5 +373,9 @@ pictures: $(STAMP) web  ## tool: regenerate the screenshots of the web manager's
 	@sh tools/debian.sh chromium-headless-shell
 	@HASYS_PICTURES=1 $(BIN)/pytest -q tests/e2e/browser/test_manual.py
 
+screenshots: $(STAMP) web  ## tool: check every page of the web manager and save its screenshots in out/screenshots (root)
+	@sh tools/debian.sh chromium-headless-shell
+	@HASYS_SCREENSHOTS=out/screenshots $(BIN)/pytest -q -m deep tests/e2e/browser/test_all_pages.py $(ARGS)
+
 clean:  ## remove the environment and all build output
 	@rm -rf $(VENV) out build dist *.egg-info web/node_modules hasys/manager/page hasys/manager/help .mypy_cache .ruff_cache .pytest_cache .hypothesis

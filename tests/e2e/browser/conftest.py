@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import re
 import shutil
-import threading
 from collections.abc import Iterator
-from ssl import _create_unverified_context
-from urllib.request import urlopen
 
 import pytest
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
-from hasys.lab.playground import Playground
 from tests import ROOT
+from tests.e2e.browser.demo_manager import run_manager
 from tests.e2e.browser.rights import log_in_as, set_ceiling
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
@@ -61,19 +57,8 @@ def cluster() -> Iterator[Cluster]:
 @pytest.fixture(scope="session")
 def url(cluster: Cluster) -> Iterator[str]:
     """Start the manager and yield its login link."""
-    service = cluster.lab.http_probe(VIP, PORT)
-    service.wait_answer(10)
-    playground = Playground(cluster.lab, cluster, service, f"http://{VIP}:{PORT}")
-    stop = threading.Event()
-    thread = threading.Thread(target=playground.play, args=(stop.is_set,))
-    thread.start()
-    link = re.sub(r"//[^:]+:", "//127.0.0.1:", playground.url)
-    # Wait for the manager to start.
-    urlopen(link.partition("/enter")[0], timeout=120, context=_create_unverified_context()).close()
-    yield link
-    stop.set()
-    thread.join()
-    playground.close()
+    with run_manager(cluster, VIP, PORT) as link:
+        yield link
 
 
 @pytest.fixture

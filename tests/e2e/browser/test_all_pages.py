@@ -1,0 +1,158 @@
+"""Visit every page and tab in both languages and at two widths, while the cluster is healthy and while it fails.
+
+``make screenshots`` runs the same visits and saves what they show.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import BrowserContext, Page, expect
+
+from hasys.lab import database
+from hasys.lab.cluster import address_manifest, application_manifest, group_manifest, group_of
+from tests.e2e.browser.conftest import PORT, UI_TIMEOUT_MS, VIP
+from tests.e2e.browser.demo_manager import run_manager
+from tests.e2e.browser.navigation import visit
+from tests.e2e.browser.page_checks import (
+    has_english_sentence,
+    has_raw_key,
+    horizontal_overflow,
+    page_paths,
+    visible_texts,
+)
+from tests.proofs import proves
+from tests.support.lab import replicated_directory
+from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.instrumented import Cluster
+
+SCREENSHOT_DIR = os.environ.get("HASYS_SCREENSHOTS")
+PARAMETERS = {"cluster": ["demo"], "group": ["shop", "db"], "node": ["n1"]}
+"""The values for the parameters in the paths of the pages."""
+VIEWPORTS = {1440: 900, 390: 844}
+STATES = ("healthy", "node-lost", "no-quorum")
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Cluster]:
+    """Yield a cluster of this module's own, with a replicated directory, a database and a group on one node."""
+    with lab_or_skip() as lab:
+        demo = Cluster(lab)
+        demo.start()
+        demo.wait_ready()
+        replicated_directory.mount_node_disks(demo)
+        lab.record.data.chmod(0o711)  # The database user must reach its data directory.
+        for name in demo.nodes:
+            database.install(demo.machine(name), starts=name == "n1")
+        n1, manifest = demo.machine("n1"), lab.record.data / "db.yaml"
+        new = demo.command("new", "postgresql", "--address", "10.77.0.102/24", "--out", str(manifest))
+        n1.run("env", f"HOME={n1.disk}", *new)
+        demo.apply(manifest.read_text())
+        demo.apply(replicated_directory.manifest("10.77.0.101"))
+        demo.apply(
+            group_manifest("web", nodes={"n1": 0})
+            + address_manifest(f"{VIP}/24")
+            + application_manifest(["python3", "-m", "http.server", str(PORT), "--directory", "/srv"])
+        )
+        for group in PARAMETERS["group"]:
+            demo.wait_redundant(group, timeout=90)
+        yield demo
+
+
+@pytest.fixture(scope="module")
+def url(cluster: Cluster) -> Iterator[str]:
+    with run_manager(cluster, VIP, PORT) as link:
+        yield link
+
+
+@pytest.fixture(scope="module", params=STATES)
+def state(request: pytest.FixtureRequest, cluster: Cluster, url: str) -> str:
+    """Bring the cluster into each of ``STATES``. Every state adds a fault to the one before it."""
+    if request.param != "healthy" and group_of(cluster.status(), "shop")["active"] == "n1":
+        cluster.lab.power_off("n1")
+        for group in PARAMETERS["group"]:
+            cluster.wait_running(group, "n2", timeout=90)
+    if request.param == "no-quorum":
+        cluster.lab.power_off("w")
+    return str(request.param)
+
+
+def _wait_until_loaded(page: Page) -> None:
+    expect(page.get_by_role("main").get_by_role("heading").first).to_be_visible()
+    page.wait_for_load_state("networkidle")
+    expect(page.locator("main .mantine-Loader-root")).to_have_count(0)
+
+
+def _open_tabs(page: Page) -> Iterator[str]:
+    """Show each tab of the page in turn, and yield a suffix for its name. A page without tabs counts as one."""
+    yield ""
+    tabs = page.get_by_role("main").get_by_role("tab", disabled=False)
+    for index in range(1, tabs.count()):
+        tabs.nth(index).click()
+        expect(tabs.nth(index)).to_have_attribute("aria-selected", "true")
+        _wait_until_loaded(page)
+        yield f"-tab{index + 1}"
+
+
+def _find_faults(page: Page, name: str, language: str) -> Iterator[str]:
+    for width, height in reversed(VIEWPORTS.items()):
+        page.set_viewport_size({"width": width, "height": height})
+        if (pixels := horizontal_overflow(page)) > 0:
+            yield f"{name} is {pixels} px too wide at {width} px"
+        for text in visible_texts(page):
+            if has_raw_key(text):
+                yield f"raw key: {text}"
+            elif language == "ko" and has_english_sentence(text):
+                yield f"English: {text}"
+        if SCREENSHOT_DIR:
+            page.screenshot(path=Path(SCREENSHOT_DIR, f"{name}-{language}-{width}.png"), full_page=True)
+    if SCREENSHOT_DIR:
+        Path(SCREENSHOT_DIR, f"{name}-{language}.txt").write_text("\n".join(visible_texts(page)) + "\n", "utf-8")
+
+
+@proves("F14")
+@pytest.mark.lab
+@pytest.mark.deep
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(not database.version(), reason="needs PostgreSQL")
+@pytest.mark.parametrize("language", ["en", "ko"])
+def test_every_page_fits_the_window_and_is_translated(
+    context: BrowserContext, url: str, state: str, language: str
+) -> None:
+    expect.set_options(timeout=UI_TIMEOUT_MS)
+    page = context.new_page()
+    page.goto(url)
+    expect(page.get_by_role("table").get_by_text("shop", exact=True).first).to_be_visible()
+    banner = {"node-lost": "is down|중단되었습니다", "no-quorum": "lost its quorum|과반수를 잃었습니다"}.get(state)
+    faults: dict[str, str] = {}
+    for path in page_paths(PARAMETERS):
+        visit(page, path)
+        _wait_until_loaded(page)
+        if banner:
+            expect(page.locator("[data-level=critical]").filter(has_text=re.compile(banner))).to_be_visible()
+        for tab in _open_tabs(page):
+            name = f"{state}-{path.strip('/').replace('/', '-') or 'overview'}{tab}"
+            for fault in _find_faults(page, name, language):
+                faults.setdefault(fault, name)
+    assert not faults, "\n".join(f"{name}: {fault}" for fault, name in faults.items())
+
+
+@pytest.mark.parametrize(
+    ("text", "is_english", "is_key"),
+    [
+        ("n1: no keep-alive for 0.7 s, so it is lost", True, False),
+        ("n2 노드: the replica is behind", True, False),
+        ("'hasys replica rebuild db n2' 명령을 실행하십시오", False, False),
+        ("Debian GNU/Linux 12 (bookworm)", False, False),
+        ("alert.down", False, True),
+        ("원인: overview.runsOn", False, True),
+        ("{{group}} 그룹", False, True),
+        ("/etc/hasys/node.yaml", False, False),
+    ],
+)
+def test_checks_recognize_untranslated_text(text: str, is_english: bool, is_key: bool) -> None:
+    assert (has_english_sentence(text), has_raw_key(text)) == (is_english, is_key)
