@@ -5,6 +5,7 @@ The manager works and stores in English. Only a copy of a finished, redacted res
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -19,11 +20,18 @@ LANGUAGE_PARAMETER = "language"
 """Selects the language of the live stream. It is a query parameter, because a browser cannot set WebSocket headers."""
 
 _Message = TypeVar("_Message", bound=Message)
+_KOREAN_CLAUSE_JOINT = re.compile(r"(?:(?<=니다):|(?<=[가-힣]);) (?=[^:;]*[가-힣])")
+"""Matches a colon or semicolon between two Korean clauses. A colon before a name or program output does not match."""
+
+
+def _to_korean(text: str) -> str:
+    """Translate a message. Korean joins no sentences with colons, so each nested reason becomes a sentence."""
+    return _KOREAN_CLAUSE_JOINT.sub(". ", korean_catalog().translate(text))
 
 
 def translate_text(text: str, language: str) -> str:
     """Return a message in Korean if ``language`` is "ko", and otherwise unchanged."""
-    return korean_catalog().translate(text) if language == "ko" else text
+    return _to_korean(text) if language == "ko" else text
 
 
 def translate_response(response: _Message, language: str) -> _Message:
@@ -31,7 +39,7 @@ def translate_response(response: _Message, language: str) -> _Message:
 
     Labels, such as states and event reasons, are not prose. They stay in English because clients compare them.
     """
-    return _copy_with_prose(response, korean_catalog().translate) if language == "ko" else response
+    return _copy_with_prose(response, _to_korean) if language == "ko" else response
 
 
 def without_message_codes(message: _Message) -> _Message:
