@@ -128,6 +128,7 @@ nav:
           - guides/notifications.md
           - guides/manager-tasks.md
           - guides/manager-recovery.md
+          - guides/manager-alerts.md
           - guides/manager-history.md
           - guides/manager-https.md
           - guides/manager-servers.md
@@ -256,3 +257,6 @@ nav:
       - ko/manager-tasks.md
       - ko/manager-recovery.md
       - ko/manager-servers.md
+      - ko/manager-alerts.md
+      - ko/manager-history.md
+      - ko/notifications.md

@@ -18,8 +18,8 @@ export interface PageRoute {
   /** Segments that start with a colon are passed to the page as props, as in /clusters/:cluster. */
   path: string
   page: AnyPage
-  /** The topic that the help button opens. The default is the guide to the web manager. */
-  help?: HelpTopic
+  /** The topic that the help button opens. */
+  help: HelpTopic
   /** If set, the page appears in the menu with the text `menu.NAME`. */
   menu?: string
   icon?: typeof IconLayoutDashboard
@@ -95,7 +95,7 @@ export const PAGES: PageRoute[] = [
   { path: '/clusters/:cluster/patch', help: 'patch', page: lazyPage(() => import('./servers/Patch')) },
   { path: '/clusters/:cluster/policy', help: 'policy', page: lazyPage(() => import('./servers/Policy')) },
   { path: '/clusters/:cluster/backup', help: 'backup', page: lazyPage(() => import('./servers/Backup')) },
-  { path: '/account', page: lazyPage(() => import('./Account')) },
+  { path: '/account', help: 'users', page: lazyPage(() => import('./Account')) },
   {
     path: '/clusters/:cluster/groups/:group/flow',
     help: 'configuration',

@@ -4,7 +4,7 @@ import topics from './helpTopics.json'
 
 export type HelpTopic = keyof typeof topics
 
-/** Return the URL of a topic. In Korean it is that of the Korean page, if the manual has one. */
+/** Return the URL of a topic in the given language. */
 export function helpUrl(topic: HelpTopic, language: string): string {
   return `${BASE_PATH}/help/${topics[topic][language === 'ko' ? 'ko' : 'en']}`
 }
