@@ -1,4 +1,5 @@
 import { createTheme, Menu, Modal } from '@mantine/core'
+import i18next from 'i18next'
 
 export const theme = createTheme({
   fontFamily: "'Pretendard Variable', system-ui, sans-serif",
@@ -24,6 +25,14 @@ export const theme = createTheme({
   respectReducedMotion: true,
   components: {
     Menu: Menu.extend({ defaultProps: { withInitialFocusPlaceholder: false, withinPortal: false } }),
+    PasswordInput: {
+      defaultProps: {
+        // The getter is evaluated on each render, so the label follows the language.
+        get visibilityToggleButtonProps() {
+          return { 'aria-label': i18next.t('layout.showPassword') }
+        },
+      },
+    },
     // The header of a dialog must not have the role of the page header.
     Modal: Modal.extend({ defaultProps: { attributes: { header: { role: 'presentation' } } } }),
   },

@@ -55,7 +55,7 @@ test('500 groups with the same cause make one short alert', () => {
   const groups = Array.from({ length: 500 }, (_, index) => group(`g${100 + index}`, down))
   expect(textsOf(groups, { nodes: [{ name: 'n2', state: 'Lost' }] })).toEqual([
     '500 groups are down',
-    'g100, g101, g102, g103, g104 and 495 more: no node can run it',
+    'g100, g101, g102, g103, g104 and 495 more — no node can run it',
     'Power on or reconnect n2. If that is not possible, force a failover.',
   ])
 })

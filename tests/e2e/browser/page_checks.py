@@ -13,7 +13,7 @@ from tests import ROOT
 _NAMESPACES = "|".join(path.stem for path in (ROOT / "web/src/i18n/en").glob("*.json"))
 _RAW_KEY = re.compile(rf"^(?:{_NAMESPACES})\.\w+$|(?<![\w./-])(?:{_NAMESPACES})\.[a-z]+[A-Z_]\w*|\{{\{{\w+\}}\}}")
 _COMMAND = re.compile(r"'[^']*'|`[^`]*`|‘[^’]*’|\b(?:hasys|systemctl|journalctl|apt) [ -~]*")
-_THREE_WORDS = re.compile(r"(?<![\w./-])[A-Za-z]+,? [a-z]+,? [a-z]+(?![\w/-])")
+_THREE_WORDS = re.compile(r"(?<![\w./-])[A-Za-z]+ [a-z]+ [a-z]+(?![\w/-])")
 
 _COLLECT_TEXTS = """() => {
   const texts = []

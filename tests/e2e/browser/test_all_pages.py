@@ -148,6 +148,7 @@ def test_every_page_fits_the_window_and_is_translated(
         ("n2 노드: the replica is behind", True, False),
         ("'hasys replica rebuild db n2' 명령을 실행하십시오", False, False),
         ("Debian GNU/Linux 12 (bookworm)", False, False),
+        ("서비스 중단: db, shop, web", False, False),
         ("alert.down", False, True),
         ("원인: overview.runsOn", False, True),
         ("{{group}} 그룹", False, True),

@@ -35,15 +35,20 @@ export function AlertBanners({ alerts, pageClusterId }: { alerts: Alert[]; pageC
   const now = useSnapshot().time
   const isOutdated = (alert: Alert) =>
     alert.kind === 'failover' && path !== '/' && now - getLastFailoverTime(alert) > FAILOVER_EVERYWHERE_MS
-  const relevant = alerts.filter((alert) => !isOutdated(alert)).filter(
-    ({ level, cluster }) =>
-      level === 'critical' || !pageClusterId || pageClusterId === encodeURIComponent(cluster.id),
-  )
+  const relevant = alerts
+    .filter((alert) => !isOutdated(alert))
+    .filter(
+      ({ level, cluster }) =>
+        level === 'critical' || !pageClusterId || pageClusterId === encodeURIComponent(cluster.id),
+    )
   if (!relevant.length) return null
-  const hidden = relevant.length - MAX_ALERTS
+  // Outside the overview, a critical alert hides the lesser ones, so that the page itself stays in view.
+  const criticalCount = path === '/' ? 0 : relevant.filter((alert) => alert.level === 'critical').length
+  const limit = Math.min(criticalCount || MAX_ALERTS, MAX_ALERTS)
+  const hidden = relevant.length - limit
   return (
     <section className={classes.list} aria-label={t('alert.region')}>
-      {(expanded ? relevant : relevant.slice(0, MAX_ALERTS)).map((alert) => (
+      {(expanded ? relevant : relevant.slice(0, limit)).map((alert) => (
         <AlertBanner key={alert.key} alert={alert} />
       ))}
       {hidden > 0 && (

@@ -72,7 +72,7 @@ export function describeCauses(alert: Alert, i18n: I18n): string[] {
   return [...rowsByCause]
     .sort(([, a], [, b]) => b.length - a.length)
     .map(([cause, affected]) =>
-      rows.length > 1 ? `${listNames(getNames(affected), i18n)}: ${cause}` : cause,
+      rows.length > 1 ? `${listNames(getNames(affected), i18n)} — ${cause}` : cause,
     )
 }
 
@@ -85,6 +85,11 @@ export function describeNextStep({ kind, cluster, rows }: Alert, i18n: I18n): st
   )
   const names = listNames(lost, i18n)
   if (kind === 'down' && rows.some(({ view }) => view.phase === 'Failed')) return t('alert.downNextRetry')
-  if ((kind === 'down' || kind === 'alone') && names) return t(`alert.${kind}NextLost`, { names })
+  if ((kind === 'down' || kind === 'alone') && names) {
+    const hasSurvivor = rows.some(({ view }) =>
+      Object.keys({ ...view.nodes, ...view.hindered }).some((node) => !lost.includes(node)),
+    )
+    return t(kind === 'down' && hasSurvivor ? 'alert.downNextLost' : 'alert.powerOn', { names })
+  }
   return t(`alert.${kind}Next`, { names })
 }

@@ -6,7 +6,7 @@ import IconPlus from '@tabler/icons-react/icons/IconPlus'
 import { Background, Controls, MarkerType, ReactFlow, useReactFlow } from '@xyflow/react'
 import '@xyflow/react/dist/style.css'
 import { ReactFlowProvider } from '@xyflow/react'
-import { useEffect, useState } from 'react'
+import { useEffect, useMemo, useState } from 'react'
 import { Link } from 'wouter'
 import { NotFound } from '../components/NotFound'
 import { PageHeader } from '../components/PageHeader'
@@ -32,6 +32,12 @@ import classes from './flow/Flow.module.css'
 import { useFlowLayout } from './flow/layout'
 import { getKindIcon, Step, type StepNode } from './flow/Step'
 
+const CONTROL_LABELS = {
+  'controls.ariaLabel': 'layout.zoom',
+  'controls.zoomIn.ariaLabel': 'layout.zoomIn',
+  'controls.zoomOut.ariaLabel': 'layout.zoomOut',
+  'controls.fitView.ariaLabel': 'layout.zoomToFit',
+}
 const NODE_TYPES = { step: Step }
 const EDGE_TYPES = { arrow: Arrow }
 /** The default name of a new step of each kind. */
@@ -239,6 +245,10 @@ function Canvas({ draft, faults, states, startDurations, criticalPath, onOpen }:
         },
       }
     })
+  const controlLabels = useMemo(
+    () => Object.fromEntries(Object.entries(CONTROL_LABELS).map(([name, key]) => [name, t(key)])),
+    [t],
+  )
   const edges = steps.flatMap((step) =>
     ((step.spec.after ?? []) as string[]).map((dependency): ArrowEdge => {
       const id = `${dependency} ${step.metadata.name}`
@@ -247,6 +257,7 @@ function Canvas({ draft, faults, states, startDurations, criticalPath, onOpen }:
       return {
         id,
         type: 'arrow',
+        ariaLabel: t('summary.after', { name: step.metadata.name, names: dependency }),
         selected: id === selectedEdge,
         source: dependency,
         target: step.metadata.name,
@@ -282,6 +293,7 @@ function Canvas({ draft, faults, states, startDurations, criticalPath, onOpen }:
         onNodeClick={(_, node) => onOpen(node.id)}
         deleteKeyCode={['Delete', 'Backspace']}
         nodesFocusable={false}
+        ariaLabelConfig={controlLabels}
         minZoom={0.3}
         fitView
       >

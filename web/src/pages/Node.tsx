@@ -130,7 +130,12 @@ function ProtectionPanel({ node }: { node: NodeView }) {
             t('node.guard'),
             node.guard?.armed ? t('node.armed') : <b className="warn">{t('node.unarmed')}</b>,
           ],
-          [t('node.watchdog'), watchdog && watchdog !== 'none' ? watchdog : t('node.noWatchdog')],
+          [
+            t('node.watchdog'),
+            watchdog && watchdog !== 'none'
+              ? watchdog.replace(/^unknown$/, t('overview.unknown'))
+              : t('node.noWatchdog'),
+          ],
           [t('node.networks'), <InterfaceList key="networks" node={node} />],
           [t('node.message'), node.guard?.message ?? ''],
         ]}

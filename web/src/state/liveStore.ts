@@ -2,6 +2,7 @@
 import { useSyncExternalStore } from 'react'
 import { openLiveStream } from '../api/liveStream'
 import type { Live } from '../generated/hasys/manager/v1/manager_pb'
+import { nameActionsInReasons } from '../i18n/pageActions'
 import { appendSamples, type LoadHistory, type LoadSeries, SAMPLE_INTERVAL_MS } from './metrics'
 import { applyMessage, type Cluster, EMPTY_SNAPSHOT, type Snapshot, STALE_AFTER_MS } from './snapshot'
 
@@ -44,7 +45,7 @@ function subscribe(listener: () => void) {
 /** Set the initial state before the first render. */
 export function initLiveStore(message: Live) {
   lastMessageAt = now = performance.now()
-  snapshot = renderedSnapshot = applyMessage(EMPTY_SNAPSHOT, message)
+  snapshot = renderedSnapshot = applyMessage(EMPTY_SNAPSHOT, nameActionsInReasons(message))
   loadHistory = appendSamples(loadHistory, snapshot)
 }
 
@@ -58,7 +59,7 @@ export function startLiveUpdates(onSessionEnded: () => void, onReconnected: () =
     onMessage(message, isFirst) {
       if (isFirst && snapshot.time) onReconnected()
       lastMessageAt = now = performance.now()
-      snapshot = applyMessage(isFirst ? EMPTY_SNAPSHOT : snapshot, message)
+      snapshot = applyMessage(isFirst ? EMPTY_SNAPSHOT : snapshot, nameActionsInReasons(message))
       if (isFirst) loadHistory = appendSamples(loadHistory, snapshot)
       scheduleRender()
     },

@@ -126,7 +126,11 @@ function EventRow({
               ),
           )}
         </span>
-        {entry.advice && <p className={classes.advice}>{fillAdvice(entry.advice, entry)}</p>}
+        {entry.advice && (
+          <p className={classes.advice}>
+            {t(`advice.${event.reason}`, { defaultValue: '' }) || fillAdvice(entry.advice, entry)}
+          </p>
+        )}
         {(event.type !== 'Normal' || entry.acknowledged) && (
           <AcknowledgeButton
             cluster={entry.cluster}
