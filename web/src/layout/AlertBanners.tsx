@@ -6,7 +6,7 @@ import { Link, useLocation } from 'wouter'
 import { useI18n } from '../i18n/format'
 import type { Alert } from '../state/alerts'
 import { useSnapshot } from '../state/liveStore'
-import { clusterPath, groupPath } from '../state/url'
+import { clusterPath, groupPath, recoveryPath } from '../state/url'
 import {
   describeCauses,
   describeNextStep,
@@ -66,6 +66,7 @@ export function AlertBanners({ alerts, pageClusterId }: { alerts: Alert[]; pageC
 function getTargetPath(alert: Alert): string {
   const { kind, cluster, rows } = alert
   if (kind === 'failover') return '/moves'
+  if (kind === 'quorum' || kind === 'sites') return recoveryPath(cluster.id)
   return rows[0] && !isClusterAlert(alert) ? groupPath(cluster.id, rows[0].name) : clusterPath(cluster.id)
 }
 

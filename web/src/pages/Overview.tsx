@@ -2,6 +2,7 @@ import { TextInput, Title } from '@mantine/core'
 import { useDebouncedCallback, useMediaQuery } from '@mantine/hooks'
 import IconSearch from '@tabler/icons-react/icons/IconSearch'
 import IconUserCheck from '@tabler/icons-react/icons/IconUserCheck'
+import type { TFunction } from 'i18next'
 import { useMemo, useState } from 'react'
 import { Link } from 'wouter'
 import { AddCluster } from '../components/AddCluster'
@@ -152,6 +153,13 @@ function matchesQuery(row: GroupRow, query: string): boolean {
 /** The maximum number of sentences in the headline. The counters below it show the rest. */
 const MAX_HEADLINE_SENTENCES = 2
 
+/** Describe groups that are all either healthy or stopped on purpose. */
+function describeCalmState({ well, stopped }: Counts, t: TFunction): string {
+  if (!stopped) return t('overview.well', { count: well })
+  const stoppedText = t('overview.stopped', { count: stopped })
+  return well ? `${t('overview.someWell', { count: well })} ${stoppedText}` : stoppedText
+}
+
 /** Summarize the health of all groups in a headline. */
 function Headline({ counts, loaded }: { counts: Counts; loaded: boolean }) {
   const { t } = useI18n()
@@ -170,7 +178,7 @@ function Headline({ counts, loaded }: { counts: Counts; loaded: boolean }) {
             .join(' ')
         : counts.cared
           ? t('overview.acknowledged', { count: counts.cared })
-          : t('overview.well', { count: counts.well })
+          : describeCalmState(counts, t)
   return (
     <Title
       order={1}
