@@ -46,9 +46,12 @@ def _quoted_messages(page: Path, column: int) -> list[str]:
 
 @pytest.mark.parametrize("page", TRANSLATIONS, ids=lambda page: page.name)
 def test_commands_and_files_match_english_page(page: Path) -> None:
-    expected = _commands_and_files(_source(page))
-    assert expected
-    assert _commands_and_files(page) == expected
+    assert _commands_and_files(page) == _commands_and_files(_source(page))
+
+
+def test_commands_are_recognized() -> None:
+    """Some guides to the web manager have no commands, so the comparison above cannot require any."""
+    assert len(_commands_and_files(DOCS / "tutorial/first-cluster.md")) > 5
 
 
 @pytest.mark.parametrize("name", ["troubleshooting.md", "disaster-recovery.md"])

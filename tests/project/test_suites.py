@@ -23,7 +23,7 @@ machine.
 """
 NON_SUITE_TARGETS = {
     "help", "setup", "demo", "page", "proto", "korean", "lock", "packages", "pictures", "clean", "test", "test-all",
-    "bench", "bench-store", "bench-databases", "suites", "e2e",
+    "bench", "bench-store", "bench-databases", "suites", "e2e", "screenshots",
 }  # fmt: skip
 SUBSET_TARGETS = {
     "unit", "integration", "kernel", "etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql",
