@@ -132,6 +132,7 @@ nav:
           - guides/manager-history.md
           - guides/manager-https.md
           - guides/manager-servers.md
+          - guides/manager-accounts.md
           - guides/single-sign-on.md
   - Concepts:
       - concepts/how-it-works.md
@@ -245,6 +246,7 @@ nav:
           - development/decisions/0050-replacing-a-lost-peer.md
           - development/decisions/0051-detection-netbios-and-console-menu.md
           - development/decisions/0053-tasks.md
+          - development/decisions/0054-second-factor-and-confirmation.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
@@ -254,6 +256,8 @@ nav:
       - ko/disaster-recovery.md
       - ko/web-manager.md
       - ko/manager-services.md
+      - ko/manager-accounts.md
+      - ko/manager-notifications.md
       - ko/manager-tasks.md
       - ko/manager-recovery.md
       - ko/manager-servers.md

@@ -31,7 +31,7 @@ test('a rule is described in one sentence', () => {
     'Kim: warning and critical events, groups web of cluster c1, Mon, Fri 09:00–18:00',
   )
   expect(describeInLanguage(narrow, 'ko')).toBe(
-    'Kim: 경고 및 긴급 이벤트, cluster c1의 web 그룹, 월, 금 09:00–18:00',
+    'Kim: 경고 및 심각 이벤트, cluster c1의 web 그룹, 월, 금 09:00–18:00',
   )
 })
 

@@ -3,6 +3,7 @@ import { useDebouncedValue } from '@mantine/hooks'
 import { keepPreviousData, useInfiniteQuery, useQuery } from '@tanstack/react-query'
 import { useCallback, useEffect, useMemo, useState } from 'react'
 import { rpc } from '../api/client'
+import { EventFilters } from '../components/history/EventFilters'
 import { EventHistogram } from '../components/history/EventHistogram'
 import { EventSearch } from '../components/history/EventSearch'
 import { EventThreads } from '../components/history/EventThreads'
@@ -92,7 +93,7 @@ export default function Events() {
           {error.message}
         </p>
       )}
-      <div className="row wrap apart">
+      <div className="row wrap apart" style={{ alignItems: 'flex-end' }}>
         <SegmentedControl
           aria-label={t('history.range')}
           size="xs"
@@ -104,6 +105,7 @@ export default function Events() {
             ...(custom ? [{ value: 'custom', label: t('history.custom') }] : []),
           ]}
         />
+        <EventFilters query={searchText} range={range} onSearch={setSearchText} onRange={setRange} />
       </div>
       <EventHistogram
         bars={histogram.data?.bars ?? []}

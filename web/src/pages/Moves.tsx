@@ -1,12 +1,14 @@
-import { Button, Center, CloseButton, Loader, Title } from '@mantine/core'
+import { Button, Center, Loader, Select, Title } from '@mantine/core'
 import { useInfiniteQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { Link } from 'wouter'
 import { rpc } from '../api/client'
 import { GroupName } from '../components/GroupName'
+import { MovesExport } from '../components/history/MovesExport'
 import { MoveTimeline, MoveTimelineBar } from '../components/history/MoveTimeline'
 import { type Move, Past } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
+import { displayName } from '../state/displayName'
 import { useSnapshot } from '../state/liveStore'
 import { groupPath, useUrlParam } from '../state/url'
 import classes from './Moves.module.css'
@@ -28,23 +30,23 @@ export default function Moves() {
     getNextPageParam: (last) => last.after || undefined,
     refetchInterval: 30_000,
   })
+  const [exportError, setExportError] = useState<Error>()
+  const error = pages.error ?? exportError
   const moves = pages.data?.pages.flatMap((page) => page.moves) ?? []
   return (
     <div className="stack">
-      <header className="row wrap">
+      <header className="row wrap apart">
         <Title order={1} size="h3">
           {t('menu.moves')}
         </Title>
-        {filter && (
-          <span className={classes.chosen}>
-            {group || cluster}
-            <CloseButton size="xs" aria-label={t('moves.allGroups')} onClick={() => setFilter('')} />
-          </span>
-        )}
+        <div className="row">
+          <GroupFilter value={filter} onChange={setFilter} />
+          <MovesExport cluster={cluster} group={group} onError={setExportError} />
+        </div>
       </header>
-      {pages.error && (
+      {error && (
         <p role="alert" className="warn">
-          {pages.error.message}
+          {error.message}
         </p>
       )}
       {moves.length > 0 && (
@@ -68,6 +70,33 @@ export default function Moves() {
         </Button>
       )}
     </div>
+  )
+}
+
+/** Render the choice of a group. `value` is CLUSTER/GROUP, and may name a group that no longer exists. */
+function GroupFilter({ value, onChange }: { value: string; onChange: (value: string) => void }) {
+  const { t } = useI18n()
+  const { clusters } = useSnapshot()
+  const options = [...clusters.values()].flatMap((cluster) =>
+    [...cluster.groups].map(([name, group]) => ({
+      value: `${cluster.id}/${name}`,
+      label: displayName(name, group.labels) + (clusters.size > 1 ? ` (${cluster.name})` : ''),
+    })),
+  )
+  if (value && !options.some((option) => option.value === value))
+    options.push({ value, label: value.split('/').findLast(Boolean) ?? value })
+  return (
+    <Select
+      aria-label={t('common.group')}
+      placeholder={t('moves.everyGroup')}
+      data={options}
+      value={value || null}
+      onChange={(selected) => onChange(selected ?? '')}
+      clearButtonProps={{ 'aria-label': t('moves.allGroups') }}
+      limit={100}
+      searchable
+      clearable
+    />
   )
 }
 

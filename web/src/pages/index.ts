@@ -95,7 +95,7 @@ export const PAGES: PageRoute[] = [
   { path: '/clusters/:cluster/patch', help: 'patch', page: lazyPage(() => import('./servers/Patch')) },
   { path: '/clusters/:cluster/policy', help: 'policy', page: lazyPage(() => import('./servers/Policy')) },
   { path: '/clusters/:cluster/backup', help: 'backup', page: lazyPage(() => import('./servers/Backup')) },
-  { path: '/account', help: 'users', page: lazyPage(() => import('./Account')) },
+  { path: '/account', help: 'accounts', page: lazyPage(() => import('./Account')) },
   {
     path: '/clusters/:cluster/groups/:group/flow',
     help: 'configuration',

@@ -102,3 +102,26 @@ export function splitLastTerm(query: string): [before: string, term: string] {
   const index = query.search(/(?:\w+:)?(?:"[^"]*|\S*)$/)
   return [query.slice(0, index), query.slice(index)]
 }
+
+/** The search term for each choice of the severity filter. */
+export const SEVERITY_FILTERS: Record<string, string> = {
+  all: '',
+  problems: '-grade:Normal',
+  Critical: 'grade:Critical',
+  Warning: 'grade:Warning',
+  Normal: 'grade:Normal',
+}
+
+const isSeverityTerm = (term: string) => /^-?grade:/i.test(term)
+
+/** Return the choice of the severity filter that the query expresses, if there is one. */
+export function getSeverityFilter(query: string): string | undefined {
+  const terms = (query.match(SEARCH_TERM) ?? []).filter(isSeverityTerm).join(' ').toLowerCase()
+  return Object.entries(SEVERITY_FILTERS).find(([, term]) => term.toLowerCase() === terms)?.[0]
+}
+
+/** Replace the severity terms of the query with those of a choice. */
+export function setSeverityFilter(query: string, choice: string): string {
+  const others = (query.match(SEARCH_TERM) ?? []).filter((term) => !isSeverityTerm(term))
+  return [...others, SEVERITY_FILTERS[choice]].filter(Boolean).join(' ')
+}

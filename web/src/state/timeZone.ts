@@ -17,3 +17,11 @@ export function parseLocalTime(local: string, zone: string): number {
   const guess = target - (toWallClock(target) - target)
   return guess - (toWallClock(guess) - target)
 }
+
+/** Convert milliseconds since the Unix epoch to a local time in `zone`, such as "2026-12-25T02:00". */
+export function formatLocalTime(time: number, zone: string, withSeconds = false): string {
+  const timeStyle = withSeconds ? 'medium' : 'short'
+  return new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle, timeZone: zone })
+    .format(time)
+    .replace(' ', 'T')
+}

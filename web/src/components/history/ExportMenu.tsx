@@ -2,7 +2,7 @@ import { Button, Menu } from '@mantine/core'
 import IconDownload from '@tabler/icons-react/icons/IconDownload'
 import { useState } from 'react'
 import { rpc } from '../../api/client'
-import { Past } from '../../generated/hasys/manager/v1/manager_pb'
+import { type File, Past } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
 import { useTimeZone } from '../../state/timeZone'
 
@@ -20,6 +20,13 @@ interface ExportMenuProps {
   onError: (error: Error) => void
 }
 
+/** Offer a file from the manager as a download. */
+export function saveFile(file: File) {
+  const url = URL.createObjectURL(new Blob([file.data as Uint8Array<ArrayBuffer>], { type: file.type }))
+  Object.assign(document.createElement('a'), { href: url, download: file.name }).click()
+  setTimeout(() => URL.revokeObjectURL(url), 60_000)
+}
+
 /** Offer the results of a search as a file download. */
 export function ExportMenu({ getRequest, onError }: ExportMenuProps) {
   const { t, language } = useI18n()
@@ -28,10 +35,7 @@ export function ExportMenu({ getRequest, onError }: ExportMenuProps) {
   const download = async (format: string) => {
     setBusy(true)
     try {
-      const file = await rpc(Past.method.export, { search: getRequest(), format, timeZone, language })
-      const url = URL.createObjectURL(new Blob([file.data as Uint8Array<ArrayBuffer>], { type: file.type }))
-      Object.assign(document.createElement('a'), { href: url, download: file.name }).click()
-      setTimeout(() => URL.revokeObjectURL(url), 60_000)
+      saveFile(await rpc(Past.method.export, { search: getRequest(), format, timeZone, language }))
     } catch (error) {
       onError(error as Error)
     } finally {
