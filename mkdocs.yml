@@ -257,7 +257,6 @@ nav:
       - ko/web-manager.md
       - ko/manager-services.md
       - ko/manager-accounts.md
-      - ko/manager-notifications.md
       - ko/manager-tasks.md
       - ko/manager-recovery.md
       - ko/manager-servers.md

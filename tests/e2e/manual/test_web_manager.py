@@ -13,6 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from hasys.lab.shell import LabError
+from hasys.manager.auth import totp
 from tests.e2e.manual import browser as ui
 from tests.e2e.manual import identity_servers as company
 from tests.e2e.manual.images import Images
@@ -194,6 +195,19 @@ def test_manager_history(servers: Servers, admin: Page) -> None:
     expect(admin.get_by_role("row").filter(has_text="%")).to_contain_text("web")
     expect(admin.get_by_role("columnheader", name="Planned downtime", exact=True)).to_be_visible()
     expect(admin.get_by_role("button", name="Print")).to_be_enabled()
+
+
+@pytest.mark.page("guides/manager-accounts.md")
+def test_second_factor(page: Reader, admin: Page, browser: Browser) -> None:
+    admin.get_by_role("button", name="Account menu for kim").click()
+    admin.get_by_role("menuitem", name="Your account").click()
+    ui.click(admin, "Set up authenticator app")
+    key = admin.locator("a[href^='otpauth:']").inner_text().replace(" ", "")
+    admin.get_by_label("Authentication code").fill(totp.generate_code(key, totp.time_step(time.time()) + 1))
+    ui.click(admin, "Turn on")
+    ui.click(admin, "I have saved them")
+    page.run_through("reset-second-factor")
+    ui.log_in(browser, MANAGER, "kim")
 
 
 @pytest.mark.page("guides/notifications.md")

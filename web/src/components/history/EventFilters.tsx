@@ -21,7 +21,8 @@ export function EventFilters({ query, range, onSearch, onRange }: EventFiltersPr
   const setTime = (field: 'from' | 'until', local: string) => {
     // While the year is being typed, the field reports years such as 0002.
     if (local && !/^2\d{3}-/.test(local)) return
-    const { from, until } = { ...times, [field]: local ? parseLocalTime(local, zone) : undefined }
+    const changed = { ...times, [field]: local ? parseLocalTime(local, zone) : undefined }
+    const { from, until } = changed
     onRange(
       from || until ? [from, until].map((time) => (time ? new Date(time).toISOString() : '')).join('..') : '',
     )
