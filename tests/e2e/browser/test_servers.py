@@ -107,6 +107,10 @@ def _run_on(machine: Machine) -> flows.RunCommand:
 def site(request: pytest.FixtureRequest) -> Iterator[Site]:
     with lab_or_skip() as lab:
         yield Site(lab, **{"has_witness": True, "ceiling": "admin", **getattr(request, "param", {})})
+        for name, machine in lab.machines.items():  # pytest shows this if the test has failed.
+            files = "/etc/hasys/shop/*/data/{tasks,jobs}/*/{output,errors}"
+            outputs = machine.run("bash", "-c", f"tail {files} 2>/dev/null; true") if machine.on else ""
+            print(f"--- {name}\n{machine.tail(25)}\n{outputs}")
 
 
 @pytest.fixture
