@@ -16,6 +16,14 @@ export const RIGHT_MARGIN_PX = 8
 /** The distance within which a click hits a marker. */
 const HIT_RADIUS_PX = 7
 
+const SERIES_COLORS = 6
+
+/**
+ * Return the CSS variable that holds the color of a node. The colors follow the palette of Okabe and Ito, which
+ * stays distinct with color blindness.
+ */
+export const getSeriesColor = (index: number) => `--series-${index % SERIES_COLORS}`
+
 export interface ChartSeries {
   label: string
   values: readonly (number | null)[]
@@ -43,7 +51,7 @@ interface ChartProps {
 }
 
 export function Chart(props: ChartProps) {
-  const { label, times, lines, max, height = 130, formatValue, language, timeZone } = props
+  const { label, times, lines, max, height = 110, formatValue, language, timeZone } = props
   const { t } = useI18n()
   const container = useRef<HTMLDivElement>(null)
   const chart = useRef<uPlot>(undefined)
@@ -81,7 +89,10 @@ export function Chart(props: ChartProps) {
         cursor: { sync: { key: 'page' }, y: false, drag: { x: false, y: false } },
         legend: {
           live: true,
-          markers: { dash: (_, line) => (lines[line - 1]?.dashed ? 'dashed' : 'solid') },
+          markers: {
+            dash: (_, line) => (lines[line - 1]?.dashed ? 'dashed' : 'solid'),
+            fill: (_, line) => (lines[line - 1]?.dashed ? 'none' : `var(${lines[line - 1]?.color})`),
+          },
         },
         scales: {
           x: { range: () => [latest.current.span.from / 1000, latest.current.span.until / 1000] },
@@ -102,7 +113,7 @@ export function Chart(props: ChartProps) {
           ...lines.map((line) => ({
             label: line.label,
             stroke: getColor(line.color),
-            width: 1.5,
+            width: 2,
             dash: line.dashed ? [5, 4] : undefined,
             points: { show: false },
             value: (_: uPlot, value: number | null) => (value === null ? '' : formatValue(value)),

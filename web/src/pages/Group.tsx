@@ -10,11 +10,11 @@ import { Health } from '../components/Health'
 import { HistoryLinks } from '../components/history/HistoryLinks'
 import { MetricCharts } from '../components/history/MetricCharts'
 import { MonitorList } from '../components/MonitorList'
-import { NodeCard } from '../components/NodeCard'
 import { NotFound } from '../components/NotFound'
 import { PageHeader } from '../components/PageHeader'
 import { Panel } from '../components/Panel'
 import { ProtectionChecklist } from '../components/ProtectionChecklist'
+import { GroupPicture } from '../components/picture/GroupPicture'
 import { QuorumAlert } from '../components/QuorumAlert'
 import { RecentOperations } from '../components/RecentOperations'
 import { ResourceFlow } from '../components/ResourceFlow'
@@ -62,12 +62,6 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
   const { t } = useI18n()
   const permissions = usePermissions(cluster.id, view.name)
   const stored = useGroupObjects(cluster, view, details.version)
-  const groupNodes = [...Object.keys(view.nodes), ...Object.keys(view.hindered)]
-  // Without a quorum, the cluster does not report which nodes belong to the group.
-  const clusterNodes = [...cluster.nodes.values()]
-    .filter((node) => node.role !== 'Witness')
-    .map((node) => node.name)
-  const names = [...new Set(groupNodes.length ? groupNodes : clusterNodes)].sort()
   const events = mergeEvents(
     cluster.events.filter((event) => isAbout(event, view.name)),
     stored?.events,
@@ -106,11 +100,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       <QuorumAlert cluster={cluster} />
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
       <StatusSummary details={details} view={view} unreachable={unreachable} />
-      <div className="tiles">
-        {names.map((node) => (
-          <NodeCard key={node} cluster={cluster} name={node} group={details} />
-        ))}
-      </div>
+      <GroupPicture cluster={cluster} details={details} view={view} stored={stored} />
       {view.seats.length > 0 && (
         <Panel title={t('group.shares')} flush>
           <FarmInstances instances={view.seats} />

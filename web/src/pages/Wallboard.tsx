@@ -1,20 +1,28 @@
-import { Button, MultiSelect, Title } from '@mantine/core'
-import { useInterval, useViewportSize } from '@mantine/hooks'
+import { Button, MultiSelect, SegmentedControl, Title } from '@mantine/core'
+import { useElementSize, useInterval } from '@mantine/hooks'
 import IconMaximize from '@tabler/icons-react/icons/IconMaximize'
-import { useEffect, useMemo, useState } from 'react'
+import { type CSSProperties, type ReactNode, useEffect, useMemo, useState } from 'react'
 import { Link } from 'wouter'
 import { HealthIcon } from '../components/Health'
 import { NodeLoad } from '../components/NodeLoad'
+import { GroupPicture } from '../components/picture/GroupPicture'
 import { useFailoverText } from '../i18n/failoverText'
 import { useI18n } from '../i18n/format'
 import { canFailOver, type GroupRow, getGroupRows } from '../state/health'
-import { useSnapshot } from '../state/liveStore'
+import { useCluster, useSnapshot } from '../state/liveStore'
+import { useGroupObjects } from '../state/objects'
+import type { Cluster } from '../state/snapshot'
+import { isStorage } from '../state/storage'
 import { groupPath, useUrlParam } from '../state/url'
+import { fitTiles, getPictureColumns, MAX_PICTURES, TILE } from '../state/wall'
 import classes from './Wallboard.module.css'
 
 /** The time for which wall mode shows each page of groups. */
 const ROTATION_INTERVAL_MS = 15_000
-const TILE = { width: 330, height: 210 }
+/** The range of widths at which a picture is laid out before it is scaled to fit the wall. */
+const PICTURE_WIDTH = { min: 600, max: 1240 }
+/** The usual height of a picture, and what each disk adds to it. */
+const PICTURE_HEIGHT = { base: 490, perDisk: 80 }
 
 /** Show any number of groups side by side. Wall mode hides the controls and rotates through the groups. */
 export default function Wallboard() {
@@ -22,25 +30,49 @@ export default function Wallboard() {
   const snapshot = useSnapshot()
   const [selected, setSelected] = useUrlParam('groups')
   const [wall, setWall] = useUrlParam('wall')
+  const [layout, setLayout] = useUrlParam('layout')
+  const stacked = layout === 'stacked'
   const keys = useMemo(() => selected.split(',').filter(Boolean), [selected])
   const allRows = getGroupRows(snapshot)
-  const rows = keys.length ? allRows.filter((row) => keys.includes(row.key)) : allRows
+  const rows = keys.length ? keys.flatMap((key) => allRows.find((row) => row.key === key) ?? []) : allRows
   useEffect(() => {
     if (!wall) return
     const handleKeyDown = (event: KeyboardEvent) => event.key === 'Escape' && setWall('')
+    // In full screen, the browser handles Esc itself.
+    const handleFullscreen = () => document.fullscreenElement || setWall('')
     window.addEventListener('keydown', handleKeyDown)
-    return () => window.removeEventListener('keydown', handleKeyDown)
+    document.addEventListener('fullscreenchange', handleFullscreen)
+    return () => {
+      window.removeEventListener('keydown', handleKeyDown)
+      document.removeEventListener('fullscreenchange', handleFullscreen)
+      if (document.fullscreenElement) void document.exitFullscreen()
+    }
   }, [wall, setWall])
-  if (wall) return <Wall rows={rows} onExit={() => setWall('')} />
+  const enterWall = () => {
+    setWall('1')
+    document.documentElement.requestFullscreen?.().catch(() => {}) // The wall also works in a window.
+  }
+  if (wall) return <Wall rows={rows} stacked={stacked} onExit={() => setWall('')} />
   return (
     <div className="stack">
       <div className="row wrap apart">
         <Title order={1} size="h3">
           {t('menu.side')}
         </Title>
-        <Button variant="default" leftSection={<IconMaximize size={18} />} onClick={() => setWall('1')}>
-          {t('wallboard.wall')}
-        </Button>
+        <div className="row wrap">
+          {rows.length > 1 && rows.length <= MAX_PICTURES && (
+            <SegmentedControl
+              aria-label={t('wallboard.layout')}
+              visibleFrom="sm"
+              value={stacked ? 'stacked' : 'beside'}
+              onChange={(value) => setLayout(value === 'stacked' ? value : '')}
+              data={['beside', 'stacked'].map((value) => ({ value, label: t(`wallboard.${value}`) }))}
+            />
+          )}
+          <Button variant="default" leftSection={<IconMaximize size={18} />} onClick={enterWall}>
+            {t('wallboard.wall')}
+          </Button>
+        </div>
       </div>
       <MultiSelect
         aria-label={t('wallboard.choose')}
@@ -53,22 +85,35 @@ export default function Wallboard() {
         limit={50}
         nothingFoundMessage={t('layout.noResults')}
       />
-      <Tiles rows={rows} />
+      {rows.length <= MAX_PICTURES ? <Pictures rows={rows} stacked={stacked} /> : <Tiles rows={rows} />}
     </div>
   )
 }
 
-function Wall({ rows, onExit }: { rows: GroupRow[]; onExit: () => void }) {
+function Wall({ rows, stacked, onExit }: { rows: GroupRow[]; stacked: boolean; onExit: () => void }) {
   const { t } = useI18n()
-  const { width, height } = useViewportSize()
+  const { ref, width, height } = useElementSize()
   const [turn, setTurn] = useState(0)
   useInterval(() => setTurn((previous) => previous + 1), ROTATION_INTERVAL_MS, { autoInvoke: true })
-  const tilesPerPage = Math.max(1, Math.floor(width / TILE.width) * Math.floor((height - 40) / TILE.height))
-  const pages = Math.max(1, Math.ceil(rows.length / tilesPerPage))
+  const hasPictures = rows.length <= MAX_PICTURES
+  const capacity = Math.max(1, Math.floor(width / TILE.width) * Math.floor(height / TILE.height))
+  const pages = hasPictures ? 1 : Math.ceil(rows.length / capacity)
+  const perPage = Math.ceil(rows.length / pages)
   const page = turn % pages
+  const grid = fitTiles(perPage, width, height)
+  const gridTemplate = `repeat(${grid.rows}, minmax(0, 1fr)) / repeat(${grid.columns}, minmax(0, 1fr))`
   return (
     <div className={classes.wall}>
-      <Tiles rows={rows.slice(page * tilesPerPage, (page + 1) * tilesPerPage)} />
+      <div ref={ref} className={classes.screen}>
+        {hasPictures ? (
+          <Pictures rows={rows} stacked={stacked} fit />
+        ) : (
+          <Tiles
+            rows={rows.slice(page * perPage, (page + 1) * perPage)}
+            style={{ gridTemplate, zoom: grid.zoom }}
+          />
+        )}
+      </div>
       <button type="button" className={classes.leave} onClick={onExit}>
         {pages > 1 && `${page + 1} / ${pages} · `}
         {t('wallboard.leave')}
@@ -77,9 +122,64 @@ function Wall({ rows, onExit }: { rows: GroupRow[]; onExit: () => void }) {
   )
 }
 
-function Tiles({ rows }: { rows: GroupRow[] }) {
+/** Show the picture of each group. With `fit`, the pictures are scaled to fill the available space. */
+function Pictures({ rows, stacked, fit = false }: { rows: GroupRow[]; stacked: boolean; fit?: boolean }) {
+  const style = { '--columns': getPictureColumns(rows.length, stacked) } as CSSProperties
   return (
-    <ul className={classes.tiles}>
+    <ul className={classes.pictures} style={style}>
+      {rows.map((row) => (
+        <PictureTile key={row.key} row={row} fit={fit} />
+      ))}
+    </ul>
+  )
+}
+
+function PictureTile({ row, fit }: { row: GroupRow; fit: boolean }) {
+  const cluster = useCluster(row.cluster.id)
+  const content = cluster && (
+    <div className={classes.content}>
+      <TileHeader row={row} />
+      <Outlook row={row} />
+      <StoredPicture cluster={cluster} row={row} />
+      <LastEvent row={row} />
+    </div>
+  )
+  return (
+    <li
+      className={classes.tile}
+      data-health={row.condition}
+      data-loud={row.condition === 'failed' || undefined}
+    >
+      {fit ? <ScaleToFit disks={row.view.resources.filter(isStorage).length}>{content}</ScaleToFit> : content}
+    </li>
+  )
+}
+
+function StoredPicture({ cluster, row: { details, view } }: { cluster: Cluster; row: GroupRow }) {
+  const stored = useGroupObjects(cluster, view, details.version)
+  return <GroupPicture {...{ cluster, details, view, stored }} compact />
+}
+
+/** Scale the content to the size of the parent. Its width depends only on the parent, so it cannot oscillate. */
+function ScaleToFit({ disks, children }: { disks: number; children: ReactNode }) {
+  const outer = useElementSize()
+  const inner = useElementSize()
+  const aspect = outer.height ? outer.width / outer.height : 1
+  const height = PICTURE_HEIGHT.base + disks * PICTURE_HEIGHT.perDisk
+  const width = Math.min(PICTURE_WIDTH.max, Math.max(PICTURE_WIDTH.min, aspect * height))
+  const scale = inner.height ? Math.min(outer.width / width, outer.height / inner.height) : 1
+  return (
+    <div ref={outer.ref} className={classes.fit}>
+      <div ref={inner.ref} style={{ width, marginLeft: -width / 2, scale: String(scale) }}>
+        {children}
+      </div>
+    </div>
+  )
+}
+
+function Tiles({ rows, style }: { rows: GroupRow[]; style?: CSSProperties }) {
+  return (
+    <ul className={classes.tiles} style={style}>
       {rows.map((row) => (
         <Tile key={row.key} row={row} />
       ))}
@@ -89,24 +189,11 @@ function Tiles({ rows }: { rows: GroupRow[] }) {
 
 /** Summarize a group in a tile: its health, node, failover outlook, load and latest event. */
 function Tile({ row }: { row: GroupRow }) {
-  const { t, time } = useI18n()
-  const failoverText = useFailoverText()
+  const { t } = useI18n()
   const { view, cluster, condition } = row
-  const lastEvent = useSnapshot()
-    .clusters.get(cluster.id)
-    ?.events.findLast((event) => event.regarding?.group === row.name || event.regarding?.name === row.name)
-  const outlook = canFailOver(view) ? failoverText.describeFailover(view) : failoverText.describeRisk(view)
   return (
     <li className={classes.tile} data-health={condition} data-loud={condition === 'failed' || undefined}>
-      <div className="row apart">
-        <Link href={groupPath(cluster.id, row.name)} className={`name one-line ${classes.name}`}>
-          {row.displayName}
-        </Link>
-        <span className={classes.word}>
-          <HealthIcon condition={condition} size={20} />
-          {t(`condition.${condition}`)}
-        </span>
-      </div>
+      <TileHeader row={row} />
       <p className="small one-line">
         {[row.businessGroup, cluster.name, ...row.details.addresses].filter(Boolean).join(' · ')}
       </p>
@@ -114,12 +201,44 @@ function Tile({ row }: { row: GroupRow }) {
         <b className={classes.node}>{view.active || t('overview.noNode')}</b>
         {view.active && <NodeLoad cluster={cluster.id} node={view.active} metric="cpu" width={90} />}
       </div>
-      <p className={`small ${classes.two}`}>{condition === 'silent' ? t('overview.unknown') : outlook}</p>
-      {lastEvent && (
-        <p className={`small ${classes.two} ${classes.last}`}>
-          {time(lastEvent.time)} {lastEvent.message}
-        </p>
-      )}
+      <Outlook row={row} />
+      <LastEvent row={row} />
     </li>
+  )
+}
+
+function TileHeader({ row }: { row: GroupRow }) {
+  const { t } = useI18n()
+  return (
+    <div className="row apart">
+      <Link href={groupPath(row.cluster.id, row.name)} className={`name one-line ${classes.name}`}>
+        {row.displayName}
+      </Link>
+      <span className={classes.word}>
+        <HealthIcon condition={row.condition} size={20} />
+        {t(`condition.${row.condition}`)}
+      </span>
+    </div>
+  )
+}
+
+function Outlook({ row: { view, condition } }: { row: GroupRow }) {
+  const { t } = useI18n()
+  const failoverText = useFailoverText()
+  const outlook = canFailOver(view) ? failoverText.describeFailover(view) : failoverText.describeRisk(view)
+  return <p className={`small ${classes.two}`}>{condition === 'silent' ? t('overview.unknown') : outlook}</p>
+}
+
+function LastEvent({ row }: { row: GroupRow }) {
+  const { time } = useI18n()
+  const event = useCluster(row.cluster.id)?.events.findLast(
+    ({ regarding }) => regarding?.group === row.name || regarding?.name === row.name,
+  )
+  return (
+    event && (
+      <p className={`small ${classes.two} ${classes.last}`}>
+        {time(event.time)} {event.message}
+      </p>
+    )
   )
 }

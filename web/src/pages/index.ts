@@ -8,6 +8,7 @@ import IconLayoutDashboard from '@tabler/icons-react/icons/IconLayoutDashboard'
 import IconLayoutGrid from '@tabler/icons-react/icons/IconLayoutGrid'
 import IconListCheck from '@tabler/icons-react/icons/IconListCheck'
 import IconServer2 from '@tabler/icons-react/icons/IconServer2'
+import IconTable from '@tabler/icons-react/icons/IconTable'
 import IconTopologyStar3 from '@tabler/icons-react/icons/IconTopologyStar3'
 import IconUsers from '@tabler/icons-react/icons/IconUsers'
 import type { HelpTopic } from '../state/help'
@@ -45,8 +46,15 @@ export const PAGES: PageRoute[] = [
     icon: IconServer2,
   },
   {
+    path: '/monitoring',
+    help: 'monitoring',
+    page: lazyPage(() => import('./Monitoring')),
+    menu: 'monitoring',
+    icon: IconTable,
+  },
+  {
     path: '/side',
-    help: 'status',
+    help: 'sideBySide',
     page: lazyPage(() => import('./Wallboard')),
     menu: 'side',
     icon: IconLayoutGrid,

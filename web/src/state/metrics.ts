@@ -3,7 +3,7 @@ import type { Snapshot } from './snapshot'
 
 /** The time between two samples. */
 export const SAMPLE_INTERVAL_MS = 3000
-const MAX_SAMPLES = 40
+export const MAX_SAMPLES = 40
 
 export interface LoadSeries {
   /** Seconds since the Unix epoch, by the manager's clock. */

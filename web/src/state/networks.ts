@@ -18,7 +18,7 @@ export interface NodePair {
 }
 
 /** A witness answers heartbeats but sends none. An observer sends heartbeats but answers none. */
-const answersHeartbeats = (node: NodeView) => node.role === 'Voter' || node.role === 'Witness'
+export const answersHeartbeats = (node: NodeView) => node.role === 'Voter' || node.role === 'Witness'
 const sendsHeartbeats = (node: NodeView, to: NodeView) =>
   node.role !== 'Witness' && node.state !== 'Lost' && answersHeartbeats(to)
 
@@ -34,7 +34,7 @@ export function getHeartbeatPairs(nodes: Iterable<NodeView>): NodePair[] {
   )
 }
 
-function getPathsBetween(node: NodeView, peer: NodeView): NetworkPath[] {
+export function getPathsBetween(node: NodeView, peer: NodeView): NetworkPath[] {
   const isObserved = sendsHeartbeats(node, peer) || sendsHeartbeats(peer, node)
   return node.addresses.slice(0, peer.addresses.length).map((address, network) => {
     const lost = [

@@ -17,6 +17,9 @@ export interface Resource {
   readonly kind: string
   readonly name: string
   readonly labels?: Readonly<Record<string, string>>
+  readonly uid?: string
+  /** For a disk: its directory, mount point or PostgreSQL cluster. */
+  readonly path?: string
   readonly after: readonly string[]
   readonly status?: ResourceStatus
 }
@@ -66,13 +69,15 @@ function partitionObjects(
     else if (kind.value && 'spec' in kind.value && kind.value.spec && 'after' in kind.value.spec) {
       const { metadata, spec, status } = kind.value as {
         metadata?: Metadata
-        spec: { after: string[] }
+        spec: { after: string[]; path?: string; mountPoint?: string; cluster?: string }
         status?: ResourceStatus
       }
       result.resources.push({
         kind: toKindName(kind.case),
         name: metadata?.name ?? '',
         labels: metadata?.labels,
+        uid: metadata?.uid,
+        path: spec.path ?? spec.mountPoint ?? spec.cluster,
         after: spec.after,
         status,
       })

@@ -9,14 +9,13 @@ import { getChartSpan, getMarkers, getOutages, getPlacements } from '../../state
 import { toMilliseconds } from '../../state/availability'
 import { useUrlParam } from '../../state/url'
 import { useVisitor } from '../../state/visitor'
-import { Chart, type ChartSeries } from '../Chart'
+import { Chart, type ChartSeries, getSeriesColor } from '../Chart'
 import { Panel } from '../Panel'
 import { AnnotationTrack } from './AnnotationTrack'
 import classes from './MetricCharts.module.css'
 
 const RANGE_SECONDS: Record<string, number> = { '1h': 3600, '6h': 21_600, '24h': 86_400, '3d': 259_200 }
 const REFETCH_INTERVAL_MS = 10_000
-const COLORS = ['--accent', '--quiet']
 
 type Metric = Exclude<keyof NodeCourse, 'node' | '$typeName' | '$unknown'>
 const CHARTS: { name: string; metrics: Metric[]; max?: number }[] = [
@@ -89,22 +88,23 @@ function ChartGrid({
   if (!history.nodes.some((series) => series.cpu.some((value) => !Number.isNaN(value))))
     return <p className="quiet small">{t('charts.noData')}</p>
   return (
-    <>
-      <AnnotationTrack span={span} markers={markers} outages={outages} placements={placements} />
-      <div className={classes.charts}>
-        {CHARTS.map(({ name, metrics, max }) => (
-          <div key={name}>
-            <h3>{t(`charts.${name}`)}</h3>
-            <Chart
-              label={t(`charts.${name}`)}
-              {...{ span, times, markers, outages, onNavigate: navigate, max, language, timeZone }}
-              lines={buildSeries(history, metrics, (metric) => t(`charts.${metric}`))}
-              formatValue={max ? percent : (value) => `${bytes(value)}/s`}
-            />
-          </div>
-        ))}
-      </div>
-    </>
+    <div className={classes.charts}>
+      <AnnotationTrack
+        {...{ span, markers, outages, placements }}
+        nodes={history.nodes.map(({ node }) => node)}
+      />
+      {CHARTS.map(({ name, metrics, max }) => (
+        <div key={name}>
+          <h3>{t(`charts.${name}`)}</h3>
+          <Chart
+            label={t(`charts.${name}`)}
+            {...{ span, times, markers, outages, onNavigate: navigate, max, language, timeZone }}
+            lines={buildSeries(history, metrics, (metric) => t(`charts.${metric}`))}
+            formatValue={max ? percent : (value) => `${bytes(value)}/s`}
+          />
+        </div>
+      ))}
+    </div>
   )
 }
 
@@ -122,7 +122,7 @@ function buildSeries(
           .filter(Boolean)
           .join(' ') || series.node,
       values: replaceNaN(series[metric]),
-      color: COLORS[index % COLORS.length] ?? '--accent',
+      color: getSeriesColor(index),
       dashed: position > 0,
     })),
   )

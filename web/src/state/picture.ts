@@ -1,0 +1,195 @@
+// The model of a group's picture, derived from the snapshot by a pure function.
+import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
+import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
+import type { NodeFigures } from '../generated/hasys/v1/monitors_pb'
+import {
+  type Cable,
+  type Gateway,
+  getCurrentFigures,
+  getGateways,
+  getHeartbeatCables,
+  getNetworkStatus,
+  getPublicCable,
+  getPublicInterfaces,
+  getWorstStatus,
+  isMeasured,
+  isReporting,
+  type Status,
+  UNKNOWN,
+} from './connectivity'
+import type { GroupObjects } from './objects'
+import { type Cluster, isUnreachable } from './snapshot'
+import { getStorage, type Storage } from './storage'
+
+export interface Server {
+  readonly name: string
+  readonly status: Status
+  /** Active, Standby or another label of the API. Empty if it is unknown. */
+  readonly role: string
+  /** The virtual IPs at which the server is reached now. */
+  readonly virtualIps: readonly string[]
+  /** In a farm, the server's share of the clients in percent. */
+  readonly share?: number
+  readonly figures?: NodeFigures
+  readonly isDiskFailed: boolean
+  readonly publicCables: readonly Cable[]
+  readonly heartbeatCables: readonly Cable[]
+}
+
+export interface PictureSite {
+  /** Empty for the first site. */
+  readonly name: string
+  readonly isPrimary: boolean
+  readonly servers: readonly Server[]
+  readonly gateways: readonly Gateway[]
+  /** The index of a network is that of its cables. */
+  readonly publicNetworks: readonly Status[]
+  readonly heartbeatNetworks: readonly Status[]
+}
+
+/** Something outside the group that decides which node may run it. */
+export interface Tiebreaker {
+  readonly kind: 'witness' | 'voter' | 'arbiter' | 'router'
+  readonly name: string
+  readonly status: Status
+  readonly heartbeatCables: readonly Cable[]
+}
+
+export interface Picture {
+  /** The primary site is first. */
+  readonly sites: readonly PictureSite[]
+  readonly storage: readonly Storage[]
+  readonly tiebreakers: readonly Tiebreaker[]
+}
+
+/** Return the picture of a group. `now` is the manager's time in milliseconds. */
+export function getPicture(
+  cluster: Cluster,
+  group: GroupNews,
+  view: GroupView,
+  stored: GroupObjects | undefined,
+  now: number,
+): Picture {
+  const servers = getGroupNodes(cluster, view, stored).map((name) => getServer(cluster, group, view, name))
+  const getSiteName = (server: Server) => cluster.nodes.get(server.name)?.site ?? ''
+  const home = cluster.view?.home ?? ''
+  const sites = [...new Set([home, ...servers.map(getSiteName).sort()])].flatMap((name) => {
+    const members = servers.filter((server) => getSiteName(server) === name)
+    return members.length ? [getSite(cluster, name, name === home, members)] : []
+  })
+  const names = sites.flatMap((site) => site.servers.map((server) => server.name))
+  return {
+    sites,
+    storage: getStorage(cluster, view, names, stored?.resources ?? [], now),
+    tiebreakers: getTiebreakers(cluster, names),
+  }
+}
+
+/** Return the names of a group's nodes. Without a quorum, the status does not say which nodes those are. */
+export function getGroupNodes(cluster: Cluster, view: GroupView, stored?: GroupObjects): string[] {
+  const candidates = [
+    () => Object.keys(view.nodes),
+    () => stored?.group?.spec?.nodes.map((node) => node.name) ?? [],
+    () => [...cluster.nodes.values()].filter((node) => node.role !== 'Witness').map((node) => node.name),
+  ]
+  const names = candidates.find((list) => list().length)?.() ?? []
+  return names.sort((a, b) => a.localeCompare(b, 'en', { numeric: true }))
+}
+
+export function getServer(cluster: Cluster, group: GroupNews, view: GroupView, name: string): Server {
+  const node = cluster.nodes.get(name)
+  const role = isUnreachable(cluster) ? '' : view.heldBy === name ? 'Active' : (view.nodes[name] ?? '')
+  const instance = view.seats.find((candidate) => candidate.node === name)
+  const resources = instance?.resources ?? view.resources
+  const hasAddress = resources.some(({ kind, state }) => kind === 'VirtualIP' && state === 'Running')
+  const status = getMemberStatus(cluster, node)
+  const obstacle = isMeasured(cluster) ? (view.hindered[name] ?? '') : ''
+  const isShownAtCable = Object.values(node?.networks ?? {}).includes(obstacle)
+  return {
+    name,
+    status: { ...status, note: (!isShownAtCable && obstacle) || status.note },
+    role,
+    virtualIps: role === 'Active' && (hasAddress || view.heldBy || instance) ? view.addresses : [],
+    share: isMeasured(cluster) ? instance?.percent : undefined,
+    figures: getCurrentFigures(cluster, node),
+    isDiskFailed: isReporting(cluster, node) && node.diskFailed,
+    publicCables: getPublicInterfaces(group, name).map((port) => getPublicCable(cluster, name, port)),
+    heartbeatCables: getHeartbeatCables(cluster, name),
+  }
+}
+
+/** Return the state of the machine itself. The faults of its networks are shown at its cables. */
+function getMemberStatus(cluster: Cluster, node: NodeView | undefined): Status {
+  if (!node || isUnreachable(cluster)) return UNKNOWN
+  const isNetworkFault =
+    node.messageCode === 'PathFault' || Object.values(node.networks).includes(node.message)
+  const note = node.message
+  if (node.state === 'Lost') return { condition: 'failed', word: 'noResponse', note }
+  if (node.state === 'Drained') return { condition: 'stopped', word: 'drained', note }
+  if (node.state !== 'Ready') return { condition: 'degraded', word: 'notReady', note }
+  if (node.maintenance) return { condition: 'alone', word: 'maintenance', note: node.maintenance }
+  return { condition: 'well', word: 'online', note: isNetworkFault ? undefined : note }
+}
+
+function getSite(
+  cluster: Cluster,
+  name: string,
+  isPrimary: boolean,
+  members: readonly Server[],
+): PictureSite {
+  const ports = members.flatMap((server) =>
+    server.publicCables.map((cable) => ({ node: server.name, name: cable.interface })),
+  )
+  const gateways = getGateways(cluster, ports)
+  // If no node reaches the gateway, the fault is at the gateway and not at each cable.
+  const isGatewayDown = gateways.length > 0 && gateways.every(({ status }) => status.condition === 'failed')
+  const servers = members.map((server) => ({
+    ...server,
+    publicCables: server.publicCables.map(
+      (cable): Cable =>
+        isGatewayDown && cable.status.word === 'noGateway'
+          ? { ...cable, status: { condition: 'well', word: 'connected' } }
+          : cable,
+    ),
+  }))
+  const getNetworks = (cables: (readonly Cable[])[]) =>
+    Array.from({ length: Math.max(...cables.map((own) => own.length)) }, (_, network) =>
+      getNetworkStatus(cables.flatMap((own) => own[network] ?? [])),
+    )
+  return {
+    name,
+    isPrimary,
+    servers,
+    gateways,
+    publicNetworks: getNetworks(servers.map((server) => server.publicCables)),
+    heartbeatNetworks: getNetworks(servers.map((server) => server.heartbeatCables)),
+  }
+}
+
+function getTiebreakers(cluster: Cluster, groupNodes: readonly string[]): Tiebreaker[] {
+  const members = [...cluster.nodes.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
+  const tiebreakers = members
+    .filter((node) => node.role === 'Witness' || (node.role === 'Voter' && !groupNodes.includes(node.name)))
+    .map(
+      (node): Tiebreaker => ({
+        kind: node.role === 'Witness' ? 'witness' : 'voter',
+        name: node.name,
+        status: getMemberStatus(cluster, node),
+        heartbeatCables: getHeartbeatCables(cluster, node.name),
+      }),
+    )
+  const policy = cluster.view?.policy
+  if (policy !== 'arbiter' && policy !== 'gateway') return tiebreakers
+  // The message of an armed guard is its reason why the policy could not decide a takeover.
+  const reports = members
+    .filter((node) => node.role === 'Voter')
+    .map((node): Status => {
+      if (!isReporting(cluster, node) || !node.guard?.armed) return UNKNOWN
+      const note = node.guard.message && `${node.name}: ${node.guard.message}`
+      return note ? { condition: 'failed', word: 'unusable', note } : { condition: 'well', word: 'usable' }
+    })
+  const note = reports.flatMap((report) => report.note ?? []).join('\n')
+  const status = { ...(getWorstStatus(reports) ?? UNKNOWN), note }
+  const kind = policy === 'arbiter' ? 'arbiter' : 'router'
+  return [...tiebreakers, { kind, name: cluster.view?.arbiter ?? '', status, heartbeatCables: [] }]
+}
