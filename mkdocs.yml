@@ -129,6 +129,7 @@ nav:
           - guides/manager-tasks.md
           - guides/manager-recovery.md
           - guides/manager-alerts.md
+          - guides/manager-picture.md
           - guides/manager-history.md
           - guides/manager-https.md
           - guides/manager-servers.md
@@ -257,6 +258,7 @@ nav:
       - ko/web-manager.md
       - ko/manager-services.md
       - ko/manager-accounts.md
+      - ko/manager-picture.md
       - ko/manager-tasks.md
       - ko/manager-recovery.md
       - ko/manager-servers.md

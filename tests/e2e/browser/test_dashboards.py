@@ -25,6 +25,12 @@ def test_side_by_side_view_shows_selected_groups_and_can_be_shared_by_link(page:
     choice.fill("web")
     page.get_by_role("option", name="demo/web").click()
     expect(tiles).to_have_text([re.compile("report"), re.compile("web.*10.77.0.100")])
+    pictures = [page.get_by_role("figure", name=f"Picture of {group}") for group in ("report", "web")]
+    for arrangement, axis in (("Horizontal", "x"), ("Vertical", "y")):
+        page.get_by_text(arrangement, exact=True).click()
+        expect(page.get_by_role("radio", name=arrangement)).to_be_checked()
+        first, second = (picture.evaluate("element => element.getBoundingClientRect()") for picture in pictures)
+        assert second[axis] >= first["right" if axis == "x" else "bottom"]
     colleague = context.new_page()
     colleague.goto(page.url + "&wall=1")  # Wall mode, for an unattended screen.
     for group in ("report", "web"):

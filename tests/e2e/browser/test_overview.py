@@ -16,6 +16,7 @@ PAGES = (
     "/", "/nodes", "/events", "/moves", "/availability", "/notifications", "/clusters/demo",
     "/clusters/demo/groups/web", "/clusters/demo/nodes/n1", "/clusters/demo/groups/web/settings",
     "/clusters/demo/groups/web/flow", "/clusters/demo/settings", "/new", "/new?way=import", "/new?way=module",
+    "/monitoring", "/side",
 )  # fmt: skip
 
 DIALOG_PAGE = "/clusters/demo/groups/web?dialog"

@@ -111,11 +111,11 @@ def test_interrupted_replication_is_shown_at_its_link(page: Page, cluster: Clust
     for node in cluster.nodes:
         machine = cluster.machine(node)
         (machine.disk / "files").mkdir()
-        machine.run("mount", "--bind", str(machine.disk / "files"), "/mnt")
+        machine.run("mount", "--bind", str(machine.disk / "files"), "/srv")
     cluster.apply(
         group_manifest("files")
         + "---\napiVersion: hasys/v1\nkind: ReplicatedDirectory\nmetadata: {name: data, group: files}\n"
-        + "spec: {path: /mnt}\n"
+        + "spec: {path: /srv}\n"
     )
     try:
         active = cluster.wait_redundant("files", timeout=90)
@@ -126,7 +126,7 @@ def test_interrupted_replication_is_shown_at_its_link(page: Page, cluster: Clust
         rules = f"tcp dport {LEASE_PORT} drop; tcp sport {LEASE_PORT} drop"
         secondary.run("nft", f"table inet cut {{ chain input {{ type filter hook input priority 0; {rules}; }}; }}")
         try:
-            cluster.machine(active).run("sh", "-c", "echo changed > /mnt/file")
+            cluster.machine(active).run("sh", "-c", "echo changed > /srv/file")
             expect_faults(page, {link: "Interrupted", f"{secondary.name}: data": "Out of sync"})
         finally:
             secondary.run("nft", "delete table inet cut")
@@ -134,3 +134,5 @@ def test_interrupted_replication_is_shown_at_its_link(page: Page, cluster: Clust
         expect(place(page, link)).to_contain_text("Synchronous")
     finally:
         cluster.hasys("delete", "group", "files", timeout=90)
+        for node in cluster.nodes:
+            cluster.machine(node).run("umount", "--recursive", "--lazy", "/srv")

@@ -19,6 +19,7 @@ export function useFailoverText() {
       },
       /** Describe which nodes would take over, and within what time. */
       describeFailover(view: GroupView): string {
+        if (view.seats.length) return t('failover.farm')
         const standbys = Object.entries(view.nodes)
           .filter(([node, role]) => role === 'Standby' && node !== view.active)
           .map(([node]) => node)

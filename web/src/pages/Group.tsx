@@ -195,12 +195,12 @@ function StatusSummary({
         : failoverText.describeRisk(view)
       : ''
   return (
-    <p style={{ fontSize: '1.0625rem', maxWidth: '75ch' }} aria-live="polite">
+    <p style={{ fontSize: '1.0625rem', maxWidth: '110ch' }} aria-live="polite">
       {locationText}
       {cause && ` ${t('group.because', { cause: cause })}`}{' '}
       {outlook && (
         <>
-          {t('group.ifLost', { node: view.active })}{' '}
+          {canFailOver(view) ? t('group.ifLost', { node: view.active }) : t('group.atRisk')}{' '}
           <b className={canFailOver(view) ? undefined : 'warn'}>{outlook}.</b>
         </>
       )}
