@@ -50,6 +50,7 @@ from hasys.store.raft.engine import RaftEngine
 from hasys.store.shared_ports import SharedPorts
 from hasys.store.sites import generations
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
+from hasys.store.snapshot_scheduler import SnapshotScheduler
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
 from hasys.store.witness_jobs import WitnessJobRunner
@@ -118,6 +119,8 @@ class Store:
         self._watchdogs: dict[str, float] = {}
         self._is_successor = asyncio.Event()
         self.machine.subscribe(self._on_cluster_change)
+        if isinstance(self.engine, RaftEngine):
+            self.machine.subscribe(SnapshotScheduler(self.machine, self.engine.request_snapshot).on_change)
         self.leases.on_change(self._on_lease_change)
 
     def components(self) -> dict[str, Callable[[], Awaitable[None]]]:

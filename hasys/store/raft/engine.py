@@ -203,6 +203,12 @@ class RaftEngine:
             self._core.set_timing(timing)
             self._schedule_advance()
 
+    def request_snapshot(self) -> None:
+        """Take a snapshot of the applied state, which a restart without a majority then restores."""
+        if self._core is not None:
+            self._core.compactor.is_requested = True
+            self._schedule_advance()
+
     async def wait_durable(self) -> None:
         """Wait until every applied entry is on this member's disk.
 

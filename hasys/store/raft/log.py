@@ -174,6 +174,8 @@ class LogCompactor:
         self._journal, self._members, self._machine = journal, members, machine
         self._get_catch_up_positions = get_catch_up_positions
         self._builder: Iterator[None] | None = None
+        self.is_requested = False
+        """Whether to take a snapshot even though the log is still short."""
 
     def keep_log_short(self) -> None:
         """Take snapshots about ten times as often, and keep fewer entries before them."""
@@ -187,7 +189,7 @@ class LogCompactor:
     def advance(self, applied_index: int) -> None:
         """Start a snapshot if one is due, and build its next parts."""
         if self._builder is None and self._is_snapshot_due(applied_index):
-            self._builder = self._build_snapshot(applied_index)
+            self._builder, self.is_requested = self._build_snapshot(applied_index), False
         if self._builder is not None and len(list(islice(self._builder, self.parts_per_step))) < self.parts_per_step:
             self._builder = None
 
@@ -209,7 +211,10 @@ class LogCompactor:
         snapshot = journal.snapshot
         threshold = max(self.threshold_bytes, 2 * len(snapshot.data) if snapshot else 0)
         has_many_entries = applied_index - (snapshot.index if snapshot else 0) >= self.threshold_entries
-        return (journal.bytes_written > threshold or has_many_entries) and applied_index > journal.first_index
+        is_wanted = self.is_requested and applied_index > (snapshot.index if snapshot else 0)
+        return (
+            journal.bytes_written > threshold or has_many_entries or is_wanted
+        ) and applied_index > journal.first_index
 
     def _entries_for_catch_up(self, index: int) -> int:
         """Return how many entries up to ``index`` are needed by the slowest follower that is within the limit."""
