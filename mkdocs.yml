@@ -134,6 +134,7 @@ nav:
           - guides/manager-https.md
           - guides/manager-servers.md
           - guides/manager-accounts.md
+          - guides/manager-high-availability.md
           - guides/single-sign-on.md
   - Concepts:
       - concepts/how-it-works.md
@@ -248,6 +249,7 @@ nav:
           - development/decisions/0051-detection-netbios-and-console-menu.md
           - development/decisions/0053-tasks.md
           - development/decisions/0054-second-factor-and-confirmation.md
+          - development/decisions/0055-protected-web-manager.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
@@ -256,6 +258,7 @@ nav:
       - ko/troubleshooting.md
       - ko/disaster-recovery.md
       - ko/web-manager.md
+      - ko/manager-high-availability.md
       - ko/manager-services.md
       - ko/manager-accounts.md
       - ko/manager-picture.md

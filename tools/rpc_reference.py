@@ -102,7 +102,8 @@ def _read_manager_access_levels() -> dict[str, dict[str, AccessLevel]]:
     reads the source of that table.
     """
     levels = {}
-    for call in ast.walk(ast.parse((ROOT / "hasys/manager/server.py").read_text("utf-8"))):
+    sources = ((ROOT / "hasys/manager" / name).read_text("utf-8") for name in ("server.py", "protection/active.py"))
+    for call in (node for source in sources for node in ast.walk(ast.parse(source))):
         if isinstance(call, ast.Call) and ast.unparse(call.func) == "service_methods":
             service = ast.unparse(call.args[0]).partition("(")[0].rpartition(".")[2].strip("_").lower()
             values = {"": call.args[1], **{keyword.arg or "": keyword.value for keyword in call.keywords}}

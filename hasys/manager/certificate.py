@@ -8,7 +8,7 @@ import ipaddress
 import logging
 import socket
 import ssl
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -21,7 +21,7 @@ from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS, read_validity
-from hasys.util.files import replace_files
+from hasys.util.files import read_or_empty, replace_files
 
 log = logging.getLogger("hasys.manager")
 
@@ -34,8 +34,19 @@ RELOAD_INTERVAL_SECONDS = 3600.0
 class CertificateReloader:
     """Loads a changed certificate into the server's TLS context without a restart."""
 
-    def __init__(self, context: ssl.SSLContext, files: tuple[Path, Path], *, self_signed: bool) -> None:
-        """Watch ``files``, the certificate and its key. A ``self_signed`` certificate is renewed before it expires."""
+    def __init__(
+        self,
+        context: ssl.SSLContext,
+        files: tuple[Path, Path],
+        *,
+        self_signed: bool,
+        names: Callable[[], Sequence[str]] = tuple,
+    ) -> None:
+        """Watch ``files``, the certificate and its key.
+
+        A ``self_signed`` certificate is renewed before it expires, and when it lacks one of the ``names``.
+        """
+        self._names = names
         self._context = context
         self._files = files
         self._self_signed = self_signed
@@ -51,7 +62,7 @@ class CertificateReloader:
         """Load the certificate if its files have changed. An invalid one is logged, and the old one stays in use."""
         try:
             if self._self_signed:
-                ensure_certificate(self._files[0].parent)
+                ensure_certificate(self._files[0].parent, self._names())
             if (mtimes := self._mtimes()) != self._loaded_mtimes:
                 self._loaded_mtimes = mtimes
                 check_certificate(*self._files)  # A failed load would leave the context without a key.
@@ -80,13 +91,26 @@ def check_certificate(certificate: Path, key: Path) -> None:
         ) from None
 
 
-def ensure_certificate(directory: Path) -> tuple[Path, Path]:
-    """Return the paths of a self-signed certificate and its key in ``directory``, creating them if necessary."""
+def ensure_certificate(directory: Path, hosts: Sequence[str] = ()) -> tuple[Path, Path]:
+    """Return the paths of a self-signed certificate and its key in ``directory``, creating them if necessary.
+
+    The certificate is valid for this machine and for the names and addresses in ``hosts``.
+    """
     certificate, key = directory / "page.crt", directory / "page.key"
-    if not (key.exists() and _is_usable(certificate)):
-        certificate_pem, key_pem = _create_self_signed()
+    if not (key.exists() and _is_usable(certificate) and all(is_valid_for(certificate, host) for host in hosts)):
+        certificate_pem, key_pem = _create_self_signed(hosts)
         replace_files({certificate: (certificate_pem, 0o644), key: (key_pem, 0o600)})
     return certificate, key
+
+
+def is_valid_for(certificate: Path, host: str) -> bool:
+    """Return whether a PEM certificate names this host or address, directly or by a wildcard."""
+    try:
+        extensions = x509.load_pem_x509_certificate(read_or_empty(certificate)).extensions
+        names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except (ValueError, x509.ExtensionNotFound):
+        return False
+    return _to_general_name(host) in names or _to_general_name(f"*.{host.partition('.')[2]}") in names
 
 
 def _is_usable(certificate: Path) -> bool:
@@ -105,14 +129,13 @@ def _is_usable(certificate: Path) -> bool:
     )
 
 
-def _create_self_signed() -> tuple[bytes, bytes]:
+def _create_self_signed(hosts: Sequence[str]) -> tuple[bytes, bytes]:
     """Return a new certificate and its private key, both in PEM format."""
     key = ec.generate_private_key(ec.SECP256R1())
     host = socket.gethostname()
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, host[:64])])
     not_before = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=1)
-    names: list[x509.GeneralName] = [x509.DNSName(value) for value in dict.fromkeys((_to_idna(host), "localhost"))]
-    names += [x509.IPAddress(ipaddress.ip_address(value)) for value in _local_addresses()]
+    names = list(dict.fromkeys(map(_to_general_name, (host, "localhost", *_local_addresses(), *hosts))))
     certificate = (
         x509.CertificateBuilder()
         .subject_name(name)
@@ -140,5 +163,8 @@ def _local_addresses() -> Iterable[str]:
     return dict.fromkeys(("127.0.0.1", "::1", *addresses))
 
 
-def _to_idna(host: str) -> str:
-    return host.encode("idna").decode("ascii") if not host.isascii() else host
+def _to_general_name(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ipaddress.ip_address(host))
+    except ValueError:
+        return x509.DNSName(host if host.isascii() else host.encode("idna").decode("ascii"))

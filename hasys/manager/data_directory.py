@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.manager.certificate import ensure_certificate
+from hasys.manager.protection.settings import check_active_node
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
 
 def default_data_directory() -> Path:
-    """Return a directory below /var/lib for root, and below the XDG data directory for other users."""
+    """Return a directory below /var/lib for root, and below the XDG data directory for other users.
+
+    Raises ``Refused`` on a node that has only a replica of a protected manager's directory.
+    """
     if os.geteuid() == 0:
+        check_active_node()
         return Path("/var/lib/hasys-manager")
     return Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share") / "hasys-manager"
 
@@ -66,6 +72,6 @@ class DataDirectory:
                 )
             )
 
-    def default_certificate(self) -> tuple[Path, Path]:
+    def default_certificate(self, hosts: Sequence[str] = ()) -> tuple[Path, Path]:
         """Return the paths of the self-signed certificate and its key, creating them if necessary."""
-        return ensure_certificate(self.path)
+        return ensure_certificate(self.path, hosts)

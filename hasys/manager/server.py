@@ -7,7 +7,7 @@ import logging
 import os
 import socket
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -32,6 +32,7 @@ from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.node_metrics import NodeMetricsStore
 from hasys.manager.history.recorder import EventRecorder
 from hasys.manager.history.retention_period_setting import RetentionPolicy
+from hasys.manager.listener import listen
 from hasys.manager.live_updates import visible_groups_predicate
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.dispatcher import Dispatcher
@@ -54,7 +55,7 @@ from hasys.manager.services.second_factor import SecondFactor
 from hasys.manager.services.users import People
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused, Unavailable
+from hasys.model.errors import Unavailable
 from hasys.util.files import replace_file
 
 DEFAULT_PORT = 7443
@@ -75,13 +76,15 @@ class ManagerSettings:
     """The paths of the TLS certificate and its key. None selects a self-signed certificate."""
     proxy: str = ""
     """The address of a reverse proxy on another machine that is trusted to report the addresses of clients."""
+    hostname: str = ""
+    """The name by which users reach the manager. Empty derives it from the address."""
 
     @property
     def url(self) -> str:
         """The URL at which users reach the web interface."""
         is_wildcard = self.address in ("0.0.0.0", "::")  # noqa: S104
         host = socket.gethostname() if is_wildcard else f"[{self.address}]" if ":" in self.address else self.address
-        return f"https://{host}:{self.port}"
+        return f"https://{self.hostname or host}:{self.port}"
 
 
 class Manager:
@@ -101,9 +104,9 @@ class Manager:
         self._recorder = EventRecorder(events, retention, self.clusters, time.time, self._outages)
         self._metrics = NodeMetricsStore(database, self.clusters, time.time)
         self._notifications = NotificationState(database, vault)
-        self._dispatcher = Dispatcher(self._notifications, self.clusters)
-        self.clusters.on_events += [self._recorder.on_events, self._dispatcher.on_events]
-        coordinator = SenderCoordinator(MANAGER_SENDER, self._dispatcher, self.clusters, time.monotonic)
+        self.dispatcher = Dispatcher(self._notifications, self.clusters)
+        self.clusters.on_events += [self._recorder.on_events, self.dispatcher.on_events]
+        coordinator = SenderCoordinator(MANAGER_SENDER, self.dispatcher, self.clusters, time.monotonic)
         self._acknowledgements = AcknowledgementStore(database, self.clusters, time.time)
         self._demo = Demo(descriptors["demo"], self.clusters.notify_change) if "demo" in descriptors else None
         guest = (GUEST_USER, os.environ.get("HASYS_DEMO", "")) if self._demo is not None else ("", "")
@@ -155,7 +158,7 @@ class Manager:
                 AccessLevel.USER,
             ),
             service_methods(
-                Notifications(self._dispatcher, clusters, accounts, visible_groups_predicate, can_operate),
+                Notifications(self.dispatcher, clusters, accounts, visible_groups_predicate, can_operate),
                 AccessLevel.ADMINISTRATOR,
                 silences=AccessLevel.USER,
                 silence=AccessLevel.USER,
@@ -181,7 +184,7 @@ class Manager:
             self.clusters.follow_stored_clusters()
         )  # before the dispatcher starts, which drops the alerts of unknown clusters
         loops = {
-            "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self._dispatcher.run,
+            "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self.dispatcher.run,
             "acknowledgements": self._acknowledgements.run, "figures": self._metrics.run, "outages": self._outages.run,
         }  # fmt: skip
         if self._demo is not None:
@@ -195,23 +198,42 @@ class Manager:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-            await self._dispatcher.close()
+            await self.dispatcher.close()
             with suppress(Unavailable):
                 await self._outages.save()
                 await self._metrics.save()
             await self.clusters.close()
 
 
-async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> None:
+class Deployment:
+    """The hooks through which :mod:`hasys.manager.protection` adapts a manager. An unprotected one uses none."""
+
+    def certificate_names(self) -> Sequence[str]:
+        """Return the additional names and addresses for the self-signed certificate."""
+        return ()
+
+    async def attach(self, manager: Manager, database: Database) -> None:
+        """Adapt the manager before it loads its state."""
+
+    async def run(self, manager: Manager, stop: Callable[[], None]) -> None:
+        """Run in the background while the manager serves. ``stop`` ends the manager."""
+
+
+async def serve(
+    settings: ManagerSettings, announce: Callable[[str], None], deployment: Deployment | None = None
+) -> None:
     """Run the manager until a signal ends it. ``announce`` prints the URL for the user. Raises ``Refused``."""
+    deployment = deployment or Deployment()
     settings.data_dir.create()
-    tls_files = settings.certificate or settings.data_dir.default_certificate()
+    tls_files = settings.certificate or settings.data_dir.default_certificate(deployment.certificate_names())
     check_certificate(*tls_files)
     descriptors = inherited_fds()
-    listener = socket.socket(fileno=descriptors["page"]) if "page" in descriptors else _listen(settings)
+    inherited = descriptors.get("page")
+    listener = listen(settings.address, settings.port) if inherited is None else socket.socket(fileno=inherited)
     database = await asyncio.to_thread(Database, settings.database or settings.data_dir.database_url)
     vault = await asyncio.to_thread(SecretCipher, settings.data_dir.path / "notifications.key")
     manager = Manager(settings, database, vault, descriptors)
+    await deployment.attach(manager, database)
     static_dir = Path(str(files("hasys.manager") / "page"))
     routes = Routes(
         manager.accounts,
@@ -231,9 +253,13 @@ async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> N
     logging.getLogger("uvicorn.error").addFilter(lambda record: not record.getMessage().startswith("Cancel "))
     config.load()
     assert config.ssl is not None
-    reloader = CertificateReloader(config.ssl, tls_files, self_signed=settings.certificate is None)
+    reloader = CertificateReloader(
+        config.ssl, tls_files, self_signed=settings.certificate is None, names=deployment.certificate_names
+    )
+    server = uvicorn.Server(config)
+    stop = partial(setattr, server, "should_exit", True)
     try:
-        async with manager.running(reloader.run):
+        async with manager.running(reloader.run, partial(deployment.run, manager, stop)):
             replace_file(settings.data_dir.url_file, f"{settings.url}\n".encode())
             announce(f"hasys manager: {settings.url}")
             if token := await manager.accounts.create_bootstrap_link():
@@ -246,7 +272,7 @@ async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> N
                     )
                 )
             Notifier.from_environment().send(READY)
-            await uvicorn.Server(config).serve(sockets=[listener])
+            await server.serve(sockets=[listener])
     finally:
         database.close()
 
@@ -258,28 +284,3 @@ async def _can_operate(clusters: ClusterRegistry, requester: Requester, cluster:
     """
     status = await clusters.find(cluster).client_for_user(requester.current_user).status(group)
     return any(view.name == group and view.role in ("", *OPERATOR_ROLES) for view in status.groups)
-
-
-def _listen(settings: ManagerSettings) -> socket.socket:
-    """Return the listening socket.
-
-    It is opened early, so that a port conflict stops the startup. Raises ``Refused``.
-    """
-    family = socket.AF_INET6 if ":" in settings.address else socket.AF_INET
-    listener = socket.socket(family, socket.SOCK_STREAM)
-    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    try:
-        listener.bind((settings.address, settings.port))
-        listener.listen()  # clients that connect during startup wait instead of being refused
-    except OSError as error:
-        listener.close()
-        raise Refused(
-            msg(
-                "manager_server.listen_failed",
-                "cannot listen on {address} port {port}: {error}; see --listen",
-                address=settings.address,
-                port=settings.port,
-                error=error.strerror,
-            )
-        ) from None
-    return listener

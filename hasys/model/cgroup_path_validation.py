@@ -6,6 +6,7 @@ import re
 from fnmatch import fnmatchcase
 
 from hasys.model.coded_messages import msg
+from hasys.model.manager_protection import MANAGER_UNIT
 
 _COMPONENT = re.compile(r"[\w.@:+*?\\-]{1,255}", re.ASCII)
 _STRIP_WILDCARDS = str.maketrans("", "", "*?")
@@ -26,7 +27,7 @@ def path_error(path: str) -> str:
             "cgroup_path.invalid",
             "is not a valid cgroup path; use a path such as machine.slice/machine-qemu*guest1.scope",
         )
-    if any(part.startswith("hasys") for part in parts):
+    if any(part.startswith("hasys") and part != MANAGER_UNIT for part in parts):
         return msg("cgroup_path.owned_by_hasys", "is a cgroup of hasys itself")
     literal = parts[-1].translate(_STRIP_WILDCARDS)
     if (literal != parts[-1] and len(literal) < _MIN_LITERAL_CHARS) or any(

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.manager_protection import MANAGER_UNIT, SETTINGS_FILE
 from hasys.node import systemd, unit_files
 from hasys.node.systemd_unit_installer import UNIT_DIR
 from hasys.workflows.progress import ProgressCallback
@@ -69,6 +70,7 @@ WantedBy=multi-user.target
 
     def start(self, text: str, on_progress: ProgressCallback, on_warning: ProgressCallback) -> None:
         """Write the unit, enable it and start it. A running service is restarted."""
+        self._check_not_protected()
         if not os.access(UNIT_DIR, os.W_OK):
             raise Refused(
                 msg(
@@ -86,6 +88,7 @@ WantedBy=multi-user.target
 
     def remove(self, on_progress: ProgressCallback) -> None:
         """Stop the service and remove its unit."""
+        self._check_not_protected()
         file = UNIT_DIR / self.unit
         if not file.exists():
             on_progress(
@@ -111,3 +114,13 @@ WantedBy=multi-user.target
                 name=self.name,
             )
         )
+
+    def _check_not_protected(self) -> None:
+        if self.unit == MANAGER_UNIT and Path(SETTINGS_FILE).exists():
+            raise Refused(
+                msg(
+                    "manager_protection.in_group",
+                    "the web manager is protected, so its group controls this service; run 'hasys manager unprotect' "
+                    "first",
+                )
+            )

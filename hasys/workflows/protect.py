@@ -18,7 +18,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.service_protection import Findings, Handback, Listener, Prerequisites, ServiceProfile, Takeover
-from hasys.workflows import service_manifest
+from hasys.workflows import manager_protection, service_manifest
 from hasys.workflows.apply import apply_manifests
 from hasys.workflows.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
 from hasys.workflows.new_group_node_selection import check_server_requirements, eligible_nodes
@@ -225,6 +225,8 @@ async def wait_for_redundancy(cluster: Client, group: str) -> str:
 
 async def take_over_on(cluster: Client, node: str, group: str) -> None:
     """Stop and disable the services of an existing group on a new node, as ``hasys protect`` did on the others."""
+    if group == await manager_protection.find_manager_group(cluster):
+        await manager_protection.update_nodes(cluster, group, node)
     members = {entry.name for entry in (await cluster.get("Group", group)).group.spec.nodes} - {node}
     peer = next((name for name in await reachable_servers(cluster) if name in members), "")
     paths = [obj.replicated_directory.spec.path for obj in (await cluster.list("ReplicatedDirectory", group)).objects]

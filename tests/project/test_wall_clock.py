@@ -60,6 +60,7 @@ ALLOWED_READERS = {
     "api/server/caller_permission_lookup.py": "the expiry of a web manager that has not connected for months",
     "api/server/authorization.py": "the hour at which a web manager last connected",
     "cli/time_arguments.py": "a time of day that the user entered",
+    "cli/commands/manager_standby.py": "the age of the manager's replica",
     "cli/commands/support.py": "the name of a support bundle",
     "node/support_bundle.py": "the timestamps in a support bundle",
     "manager/certificate.py": "the validity period of a new certificate",

@@ -15,6 +15,7 @@ from hasys.model import cgroup_path_validation
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import parse_rate
 from hasys.model.directory_exclusions import is_pattern
+from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.protected_paths import check_replicable_path
 from hasys.v1 import rules_pb2
 
@@ -292,7 +293,8 @@ def check_service_unit(text: str) -> str:
             "{text} is a template: specify an instance, such as postgresql@15-main.service",
             text=text,
         )
-    return msg("format.own_service", "hasys cannot manage itself") if text.startswith("hasys") else ""
+    is_own_service = text.startswith("hasys") and text != MANAGER_UNIT  # No cluster depends on the web manager.
+    return msg("format.own_service", "hasys cannot manage itself") if is_own_service else ""
 
 
 def check_fence_agent(text: str) -> str:

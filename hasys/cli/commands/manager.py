@@ -8,13 +8,21 @@ from pathlib import Path
 import click
 
 from hasys.cli.commands import manager_enrollment, manager_install_and_link, notifier
+from hasys.cli.lazy_group import PartlyLazyGroup
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output_translation import echo
 from hasys.model.coded_messages import msg
 from hasys.model.log_format import log_to_stderr
 
+_LAZY_COMMANDS = {
+    "protect": ("hasys.cli.commands.manager_protection", "protect"),
+    "unprotect": ("hasys.cli.commands.manager_protection", "unprotect"),
+    "snapshot": ("hasys.cli.commands.manager_standby", "snapshot"),
+    "standby": ("hasys.cli.commands.manager_standby", "standby"),
+}
 
-@click.group()
+
+@click.group(cls=PartlyLazyGroup, table=_LAZY_COMMANDS)
 def manager() -> None:
     """Run and administer the web manager.
 
@@ -88,9 +96,11 @@ def run(listen: str, data: Path | None, database: str, certificate: Path | None,
         )
     with requires_extra("manager"):
         from hasys.manager.data_directory import DataDirectory, default_data_directory
+        from hasys.manager.protection.active import apply_protection
         from hasys.manager.server import ManagerSettings, serve
     log_to_stderr(role="manager")
     data_dir = DataDirectory((data or default_data_directory()).expanduser().resolve())
     tls_files = (certificate, key) if certificate and key else None
     settings = ManagerSettings(data_dir, address.strip("[]") or "0.0.0.0", int(port), database, tls_files, proxy)  # noqa: S104
-    asyncio.run(serve(settings, echo))
+    settings, deployment = apply_protection(settings)
+    asyncio.run(serve(settings, echo, deployment))

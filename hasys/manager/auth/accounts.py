@@ -97,6 +97,8 @@ class AccountStore:
         self._directory_lock = asyncio.Lock()
         """A separate lock, so that a slow directory does not delay logins with a local password."""
         self._throttle = LoginThrottle(monotonic)
+        self.on_audit: Callable[[float, str, str, str], None] = lambda time, user_name, action, address: None
+        """Called with each new audit entry."""
         self._dummy_hash = self._hasher.hash(secrets.token_hex())
         """Verified in place of a missing hash, so that the response time does not reveal which names exist."""
 
@@ -323,6 +325,7 @@ class AccountStore:
     async def audit(self, user_name: str, action: str, address: str) -> None:
         """Append an entry to the audit log of the manager. Changes to a cluster are in that cluster's own events."""
         row = {"time": self._clock(), "person": user_name, "what": action, "address": address}
+        await asyncio.to_thread(self.on_audit, self._clock(), user_name, action, address)
         await self._database.transact(lambda connection: connection.execute(sa.insert(AUDIT_LOG).values(**row)))
 
     async def audit_entries(self, before: int, limit: int) -> list[sa.Row[tuple[int, float, str, str, str]]]:

@@ -78,6 +78,7 @@ class Dispatcher:
         """
         self.decide: Callable[[OutboxEntry], SendDecision] = lambda entry: SendDecision.SEND
         self.on_delivered: Callable[[Sequence[OutboxEntry]], None] = lambda entries: None
+        self.sends_heartbeats = True
         self.last_pass = monotonic()
         """When the loop last completed a pass, on the monotonic clock."""
         self._sender = sender
@@ -139,7 +140,8 @@ class Dispatcher:
             await asyncio.wait([self._flush_task], timeout=FLUSH_TIMEOUT_SECONDS)
         for contact, entries in ready:
             self._start_task(self._deliver(contact, entries))
-        self._start_heartbeats()
+        if self.sends_heartbeats:
+            self._start_heartbeats()
         self.last_pass = self._monotonic()
         if self._monotonic() - self._pruned_at > 3600:
             self._pruned_at = self._monotonic()

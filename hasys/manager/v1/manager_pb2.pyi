@@ -267,6 +267,7 @@ class Visitor(_message.Message):
     OIDC_FIELD_NUMBER: _builtins.int
     SECOND_FACTOR_FIELD_NUMBER: _builtins.int
     MUST_SET_UP_SECOND_FACTOR_FIELD_NUMBER: _builtins.int
+    PROTECTION_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     administrator: _builtins.bool
     """The user is an administrator of the manager."""
@@ -286,6 +287,10 @@ class Visitor(_message.Message):
     """The policy requires a second factor that the user lacks. The session can only manage the user's own account."""
     @_builtins.property
     def preferences(self) -> Global___Preferences: ...
+    @_builtins.property
+    def protection(self) -> Global___Protection:
+        """Set if the manager runs as a group."""
+
     def __init__(
         self,
         *,
@@ -299,10 +304,11 @@ class Visitor(_message.Message):
         oidc: _builtins.bool = ...,
         second_factor: _builtins.bool = ...,
         must_set_up_second_factor: _builtins.bool = ...,
+        protection: Global___Protection | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["preferences", b"preferences"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["preferences", b"preferences", "protection", b"protection"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["administrator", b"administrator", "must_set_up_second_factor", b"must_set_up_second_factor", "name", b"name", "oidc", b"oidc", "preferences", b"preferences", "second_factor", b"second_factor", "sign_on", b"sign_on", "token", b"token", "unused", b"unused", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["administrator", b"administrator", "must_set_up_second_factor", b"must_set_up_second_factor", "name", b"name", "oidc", b"oidc", "preferences", b"preferences", "protection", b"protection", "second_factor", b"second_factor", "sign_on", b"sign_on", "token", b"token", "unused", b"unused", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -331,6 +337,110 @@ class ConfirmRequest(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ConfirmRequest: _TypeAlias = ConfirmRequest  # noqa: Y015
+
+@_typing.final
+class Protection(_message.Message):
+    """Describes a manager that runs as a group at a virtual IP."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Address(_message.Message):
+        """Names the address at which one node serves an emergency instance while the manager is down."""
+
+        DESCRIPTOR: _descriptor.Descriptor
+
+        NODE_FIELD_NUMBER: _builtins.int
+        URL_FIELD_NUMBER: _builtins.int
+        node: _builtins.str
+        url: _builtins.str
+        def __init__(
+            self,
+            *,
+            node: _builtins.str = ...,
+            url: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["node", b"node", "url", b"url"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    URL_FIELD_NUMBER: _builtins.int
+    GROUP_FIELD_NUMBER: _builtins.int
+    EMERGENCY_ADDRESSES_FIELD_NUMBER: _builtins.int
+    EMERGENCY_NODE_FIELD_NUMBER: _builtins.int
+    SNAPSHOT_TIME_FIELD_NUMBER: _builtins.int
+    url: _builtins.str
+    """The manager's URL at the virtual IP."""
+    group: _builtins.str
+    emergency_node: _builtins.str
+    """Set if the response comes from the emergency instance on this node."""
+    @_builtins.property
+    def emergency_addresses(self) -> _containers.RepeatedCompositeFieldContainer[Global___Protection.Address]: ...
+    @_builtins.property
+    def snapshot_time(self) -> _timestamp_pb2.Timestamp:
+        """The last change to the data that this emergency instance has."""
+
+    def __init__(
+        self,
+        *,
+        url: _builtins.str = ...,
+        group: _builtins.str = ...,
+        emergency_addresses: _abc.Iterable[Global___Protection.Address] | None = ...,
+        emergency_node: _builtins.str = ...,
+        snapshot_time: _timestamp_pb2.Timestamp | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot_time", b"snapshot_time"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["emergency_addresses", b"emergency_addresses", "emergency_node", b"emergency_node", "group", b"group", "snapshot_time", b"snapshot_time", "url", b"url"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Protection: _TypeAlias = Protection  # noqa: Y015
+
+@_typing.final
+class HandBackRequest(_message.Message):
+    """Carries audit entries of an emergency instance."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ENTRIES_FIELD_NUMBER: _builtins.int
+    SIGNATURE_FIELD_NUMBER: _builtins.int
+    entries: _builtins.str
+    """One JSON array per line, with the time, the user, the action and the address."""
+    signature: _builtins.str
+    """An HMAC of the entries, with a key that is derived from notifications.key."""
+    def __init__(
+        self,
+        *,
+        entries: _builtins.str = ...,
+        signature: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "signature", b"signature"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HandBackRequest: _TypeAlias = HandBackRequest  # noqa: Y015
+
+@_typing.final
+class HandBackResponse(_message.Message):
+    """Confirms that the entries are in the audit log."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HandBackResponse: _TypeAlias = HandBackResponse  # noqa: Y015
 
 @_typing.final
 class ConfirmResponse(_message.Message):

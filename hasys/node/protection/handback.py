@@ -12,8 +12,9 @@ from pathlib import Path
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.service_protection import Findings, Handback
-from hasys.node.protection import takeover
+from hasys.node.protection import manager_steps, takeover
 from hasys.node.protection.programs import show_unit, systemctl
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions
@@ -37,6 +38,9 @@ _MODULE_SETTINGS = "conf.d/hasys-clients.conf"
 def hand_back(request: Handback, node: str) -> Findings:
     """Remove what hasys added to the services. Start them if ``node``, which is this machine, has the current data."""
     is_holder = node == request.holder
+    if MANAGER_UNIT in request.units:
+        manager_steps.adapt_listen_address(node)
+        manager_steps.remove_standby()
     for directory in request.directories:
         _wait_for_release(directory, partial(is_write_protected, directory))
     for cluster in request.databases:
@@ -56,6 +60,8 @@ def hand_back(request: Handback, node: str) -> Findings:
             _start(status["Id"])
         _remove_takeover_files(status)  # Last, because a second run needs the record of the socket units.
     systemctl("daemon-reload")
+    if MANAGER_UNIT in request.units and not is_holder:
+        manager_steps.remove_unused_manager_unit()
     return Findings(
         warnings=tuple(
             msg(

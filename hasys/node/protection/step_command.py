@@ -11,6 +11,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Findings, Handback, Prerequisites, Takeover
 from hasys.node.protection.handback import hand_back
+from hasys.node.protection.manager_steps import MANAGER_STEPS, run_manager_step
 from hasys.node.protection.metadata_removal import remove_metadata_of
 from hasys.node.protection.obstacles import check_other_writers
 from hasys.node.protection.packages import open_package_database
@@ -34,6 +35,8 @@ def run_step(step: str, argument: str, node: str, config_directory: Path) -> str
     reply: object = None
     if step == "check":
         reply = _check(dataclass_json.decode(Prerequisites, data))
+    elif step in MANAGER_STEPS:
+        reply = run_manager_step(step, data, node)
     elif step == "sockets":
         reply = read_socket_units(dataclass_json.decode(str, data))
     elif step == "take-over":

@@ -91,6 +91,8 @@ def owner_names(paths: Sequence[str]) -> Mapping[str, str]:
     """Return the local names of the users and groups that own these directories and their direct entries."""
     names: dict[str, str] = {}
     for path in paths:
+        if path.startswith("/var/lib/private/"):  # systemd gives these files to the service's user at each start.
+            continue
         with suppress(OSError):
             for entry in (path, *(child.path for child in islice(os.scandir(path), MAX_SCANNED_ENTRIES))):
                 with suppress(OSError):

@@ -10,6 +10,7 @@ import { AlarmSound } from './AlarmSound'
 import { AlertBanners } from './AlertBanners'
 import classes from './Banners.module.css'
 import { DeliveryWarning } from './DeliveryWarning'
+import { ProtectionNotice } from './ProtectionNotice'
 import { useAlerts } from './useAlerts'
 import { useTabAlert } from './useTabAlert'
 
@@ -56,6 +57,7 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
           </div>
         </div>
       )}
+      <ProtectionNotice isDisconnected={stale} />
       <AlertBanners alerts={alerts} pageClusterId={pageClusterId} />
       <AlarmSound alerts={alerts} />
       {managerUpgraded && (

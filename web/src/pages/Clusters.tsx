@@ -3,6 +3,7 @@ import { useMemo } from 'react'
 import { Link } from 'wouter'
 import { AddCluster } from '../components/AddCluster'
 import { Health } from '../components/Health'
+import { ManagerProtection } from '../components/ManagerProtection'
 import { type Column, Table } from '../components/Table'
 import { useI18n } from '../i18n/format'
 import {
@@ -60,6 +61,7 @@ export default function Clusters() {
         isRowStale={(row) => row.condition === 'silent'}
         empty={snapshot.time ? t('clusters.none') : t('layout.loading')}
       />
+      <ManagerProtection />
     </div>
   )
 }

@@ -8,6 +8,7 @@ import { Logo } from '../components/Logo'
 import { Door } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import { LanguageToggle, ThemeToggle } from '../layout/Preferences'
+import { ProtectionNotice } from '../layout/ProtectionNotice'
 import { useUpdateVisitor, useVisitor } from '../state/visitor'
 import classes from './Login.module.css'
 import { SingleSignOnButton } from './SingleSignOn'
@@ -156,6 +157,7 @@ function AuthForm({ heading, children, submitLabel, hint, ready, alternative, on
         <Title order={1} size="h3">
           {heading}
         </Title>
+        <ProtectionNotice />
         {errorMessage && (
           <Alert color="red" role="alert">
             {errorMessage}

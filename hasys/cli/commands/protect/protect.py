@@ -211,8 +211,10 @@ def _protect_without_module(request: _Request) -> None:
             )
     _check_findings(request, profile)
     if _is_confirmed(request, plan.manifest):
-        _apply_or_roll_back(
-            request,
+        apply_or_roll_back(
+            profile,
+            request.group,
+            request.timeout,
             lambda: run_with_client(
                 lambda cluster: workflow.execute_protect(
                     cluster, plan, request.timeout, inspection.is_listening, print_message
@@ -272,7 +274,7 @@ def _protect_with_module(request: _Request, definition: Module, values: dict[str
     if values.get("data") in ("volume", "disk"):  # The data may have moved, so only the module knows what is safe.
         install()
     else:
-        _apply_or_roll_back(request, install)
+        apply_or_roll_back(profile, group, request.timeout, install)
     if definition.notes:
         print_message(localized(templates.render_post_install_notes(definition, plan.values, group)))
     _report_result(request)
@@ -309,12 +311,12 @@ def _is_confirmed(request: _Request, manifest: str) -> bool:
     return not request.dry_run
 
 
-def _apply_or_roll_back(request: _Request, apply: Callable[[], None]) -> None:
+def apply_or_roll_back(profile: ServiceProfile, group: str, timeout: float, apply: Callable[[], None]) -> None:
     """Call ``apply``. If it fails or is interrupted, return the service to systemd."""
     # The prompt may have waited for long, and a rollback must not delete a group that another user has created since.
-    run_with_client(lambda cluster: workflow.check_not_protected(cluster, request.profile.unit, request.group))
+    run_with_client(lambda cluster: workflow.check_not_protected(cluster, profile.unit, group))
     with _interrupt_on_termination():
-        _try_to_apply(request, apply)
+        _try_to_apply(profile, group, timeout, apply)
 
 
 @contextmanager
@@ -336,8 +338,8 @@ def _interrupt_on_termination() -> Iterator[None]:
             signal.signal(number, signal.SIG_DFL)
 
 
-def _try_to_apply(request: _Request, apply: Callable[[], None]) -> None:
-    unit, group = request.profile.unit, request.group
+def _try_to_apply(profile: ServiceProfile, group: str, timeout: float, apply: Callable[[], None]) -> None:
+    unit = profile.unit
     try:
         apply()
     except (HasysError, OSError, KeyboardInterrupt) as error:
@@ -346,9 +348,7 @@ def _try_to_apply(request: _Request, apply: Callable[[], None]) -> None:
             warn(msg("protect.rolling_back", "returning {unit} to systemd", unit=unit))
         finally:  # The terminal may be gone.
             try:
-                node = run_with_client(
-                    lambda cluster: workflow.roll_back(cluster, request.profile, group, request.timeout)
-                )
+                node = run_with_client(lambda cluster: workflow.roll_back(cluster, profile, group, timeout))
             except HasysError as failure:
                 raise Refused(
                     msg(
@@ -364,8 +364,8 @@ def _try_to_apply(request: _Request, apply: Callable[[], None]) -> None:
         raise Refused(concat(cause, "\n", outcome)) from None
 
 
-def _report_result(request: _Request) -> None:
-    group = request.group
+def report_redundancy(group: str) -> None:
+    """Wait briefly for a new group to become redundant, and print the result."""
     if reason := run_with_client(lambda cluster: workflow.wait_for_redundancy(cluster, group)):
         print_message(
             msg(
@@ -377,5 +377,9 @@ def _report_result(request: _Request) -> None:
         )
     else:
         print_message(msg("protect.redundant", "Group {group} is running and redundant.", group=group))
+
+
+def _report_result(request: _Request) -> None:
+    report_redundancy(request.group)
     if request.address is not None:
         print_message(msg("protect.client_address", "Point the clients at {address}.", address=request.address.ip))

@@ -1,0 +1,167 @@
+"""Protect the web manager, and judge it by what an HTTPS client and the recipient of its alerts see."""
+
+from __future__ import annotations
+
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+from hasys.lab.shell import LabError, until
+from tests.support.lab.instrumented import Lab
+from tests.support.lab.protected_manager import PASSWORD, VIP, WAIT_SECONDS, Browser, InstalledManager
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
+
+URL = f"https://{VIP}:7443"
+
+
+@pytest.fixture
+def manager(lab: Lab) -> InstalledManager:
+    return InstalledManager(lab)
+
+
+def add_users_until_failure(browser: Browser, acknowledged: list[str]) -> None:
+    with suppress(LabError):
+        for number in range(10_000):
+            browser.call("People/Put", name=f"user{number}")
+            acknowledged.append(f"user{number}")
+
+
+def test_manager_keeps_its_data_and_sessions_and_reports_the_loss_of_its_own_node(manager: InstalledManager) -> None:
+    output = manager.protect()
+    assert all(url in output for url in (URL, "https://10.77.0.1:7443", "https://10.77.0.2:7443"))
+    browser = manager.browser()
+    assert [entry["node"] for entry in browser.log_in()["protection"]["emergencyAddresses"]] == ["n1", "n2"]
+    assert manager.browser("n1").wait_redirect("/events?find=a") == f"{URL}/events?find=a"
+
+    acknowledged: list[str] = []
+    with ThreadPoolExecutor() as pool:
+        pool.submit(add_users_until_failure, browser, acknowledged)
+        until(lambda: len(acknowledged) >= 10, WAIT_SECONDS, "some changes")
+        failed_at = time.monotonic()
+        manager.cluster.machine("n1").power_off()
+        browser.wait_served()
+        print(f"outage: {time.monotonic() - failed_at:.1f} s, acknowledged changes: {len(acknowledged)}")
+
+    assert {"kim", "lee", *acknowledged} <= set(browser.users())
+    manager.receiver.wait("NodeLost", failed_at, WAIT_SECONDS)
+    print([(round(alert.received - failed_at), alert.subject, alert.reasons) for alert in manager.receiver.alerts])
+
+
+@pytest.mark.deep
+def test_life_cycle_from_refusals_to_unprotect(manager: InstalledManager) -> None:
+    manager.shell("n2", "systemd-run --unit=squatter python3 -m http.server 7443")
+    until(lambda: ":7443" in manager.shell("n2", "ss -ltn"), WAIT_SECONDS, "the other program to listen")
+    assert "n2: cannot listen on 10.77.0.2:7443" in manager.hasys(
+        "n1", f"manager protect --address {VIP} --yes", fails=True
+    )
+    manager.shell("n2", "systemctl stop squatter")
+    # The dynamic user of the manager must get another ID on n2.
+    user_id = manager.shell("n1", "stat -c %u /var/lib/private/hasys-manager").strip()
+    manager.shell("n2", f"useradd --uid {user_id} other")
+    manager.protect()
+    assert "hasys manager unprotect" in manager.hasys("n1", "manager install --remove", fails=True)
+    assert "does not run on this node" in manager.hasys("n2", "manager link lee", fails=True)
+
+    manager.cluster.hasys("switchover", "manager", "--to", "n2", timeout=WAIT_SECONDS)
+    assert manager.shell("n2", "stat -c %u /var/lib/private/hasys-manager/manager.db").strip() != user_id
+    (token,) = re.findall(rf"{URL}/enter#(\S+)", manager.hasys("n2", "manager link lee"))
+    manager.shell("n2", "systemctl try-restart hasys-manager hasys-manager-standby")  # as a package upgrade does
+    manager.browser().wait_served()
+    assert manager.browser().call("Door/Enter", token=token, password=PASSWORD)["name"] == "lee"
+    assert manager.cluster.wait_redundant("manager", WAIT_SECONDS) == "n2"
+    assert URL in manager.hasys("n1", "manager protect")
+
+    print(manager.hasys("n1", "manager unprotect --yes"))
+    browser = manager.browser("n2")
+    assert "protection" not in browser.log_in()
+    assert browser.call("Door/Login", name="lee", password=PASSWORD)["name"] == "lee"
+    assert manager.browser("n1").request("GET", "/")[0] == 0
+    assert manager.shell("n1", "find /etc/systemd /etc/hasys-manager -name '*manager*' 2>/dev/null; true") == ""
+    manager.hasys("n2", "manager install --remove")
+    assert manager.shell("n2", "find /etc/systemd /etc/hasys-manager -name '*manager*' 2>/dev/null; true") == ""
+
+
+def lose_majority(manager: InstalledManager, survivor: str) -> Browser:
+    """Power off the other members, and return a browser at the survivor's emergency instance."""
+    manager.browser(survivor).wait_redirect()
+    failed_at = time.monotonic()
+    for member in {*manager.cluster.members} - {survivor}:
+        manager.cluster.machine(member).power_off()
+    browser = manager.browser(survivor)
+    browser.wait_served()
+    print(f"emergency instance after {time.monotonic() - failed_at:.1f} s")
+    return browser
+
+
+def wait_for_state(browser: Browser) -> None:
+    def shows_group() -> bool:
+        with suppress(LabError):
+            return "manager" in str(browser.call("v1.Status/Get", noWait=True).get("groups"))
+        return False
+
+    until(shows_group, 30, "the state of the cluster", every=0.5)
+
+
+def wait_for_audit_entry(browser: Browser, node: str) -> None:
+    entry = f"logged in to the emergency instance on {node}"
+    until(lambda: entry in str(browser.call("People/Log")), WAIT_SECONDS, "the audit entry", every=0.5)
+
+
+@pytest.mark.deep
+def test_former_active_serves_an_emergency_instance_until_the_majority_returns(manager: InstalledManager) -> None:
+    manager.protect()
+    main = manager.browser()
+    main.log_in()
+    main.call("People/Put", name="park")
+    began = time.monotonic()
+
+    emergency = lose_majority(manager, "n1")
+    assert emergency.log_in()["protection"]["emergencyNode"] == "n1"
+    assert "park" in emergency.users()
+    wait_for_state(emergency)
+    with pytest.raises(LabError, match="cannot change the web manager's own data"):
+        emergency.call("People/Put", name="lost")
+    manager.receiver.wait("MajorityLost", began, WAIT_SECONDS)
+
+    manager.lab.power_on("w")
+    manager.receiver.wait("MajorityRestored", began, WAIT_SECONDS)
+    assert emergency.wait_redirect() == f"{URL}/"
+    wait_for_audit_entry(main, "n1")
+    assert main.users() == ["kim", "lee", "park"]
+    print([(round(alert.received - began), alert.subject, alert.reasons) for alert in manager.receiver.alerts])
+    assert len(manager.receiver.since(began, "MajorityLost")) == 1
+    assert len(manager.receiver.since(began, "MajorityRestored")) == 1
+    assert "ReplicaModified" not in manager.cluster.hasys("events")
+
+
+@pytest.mark.deep
+def test_rebooted_standby_rescues_the_manager_with_a_task(manager: InstalledManager) -> None:
+    manager.protect()
+    main = manager.browser()
+    main.log_in()
+    main.call("People/Put", name="park")
+    manager.browser("n2").wait_redirect()
+
+    for member in manager.cluster.members:
+        manager.cluster.machine(member).power_off()
+    manager.lab.power_on("n2")
+    emergency = manager.browser("n2")
+    emergency.log_in()
+    wait_for_state(emergency)
+    command = ["failover", "manager", "--force", "--to", "n2", "--yes"]
+    task = emergency.call("v1.Tasks/Submit", node="n2", requestId="1", spec={"title": "Rescue", "arguments": command})
+
+    def finished() -> dict[str, Any] | None:
+        current = emergency.call("v1.Tasks/Get", node="n2", id=task["id"])
+        return None if current["state"] == "Running" else current
+
+    result = until(finished, WAIT_SECONDS, "the task", every=0.5)
+    assert result["state"] == "Succeeded", result
+    main.wait_served()
+    assert "park" in main.users()
+    wait_for_audit_entry(main, "n2")

@@ -1,0 +1,14 @@
+import type { Protection } from '../generated/hasys/manager/v1/manager_pb'
+
+/** List the address at which each node serves an emergency instance. */
+export function EmergencyAddresses({ protection }: { protection: Protection }) {
+  return (
+    <ul style={{ listStyle: 'none', margin: 0, padding: 0 }}>
+      {protection.emergencyAddresses.map(({ node, url }) => (
+        <li key={node} style={{ paddingBlock: 2 }}>
+          {node}: <a href={url}>{url}</a>
+        </li>
+      ))}
+    </ul>
+  )
+}
