@@ -19,7 +19,7 @@ GRANT_OPTION = click.option(
     "--grant/--no-grant",
     default=None,
     help="Give the manager's administrators every role up to the ceiling.  [default: yes with the ceiling admin, "
-    "otherwise ask on a terminal]",
+    "ask on a terminal with editor or operator, otherwise no]",
 )
 
 
@@ -44,7 +44,9 @@ def confirm_rights(ceiling: str, grant: bool | None, yes: bool) -> ManagerRights
         question = msg(
             "cli_manager.ask_grant", "Give the manager's administrators the role {role} in all groups", role=role
         )
-        grant = is_interactive() and not yes and click.confirm(translate(question, err=True), default=True, err=True)
+        # The ceiling viewer is mostly used for fallback notifiers, which have no administrators.
+        asks = is_interactive() and not yes and role is not Role.VIEWER
+        grant = asks and click.confirm(translate(question, err=True), default=True, err=True)
     return ManagerRights(role, grant is not False)
 
 

@@ -37,8 +37,14 @@ def _is_in_scope(rule: pb.Rule, incident: pb.Incident) -> bool:
         return True
     if business_groups.is_selected(incident.labels.get(business_groups.LABEL, ""), ",".join(rule.business_groups)):
         return True
-    labels = {f"{key}={value}" for key, value in incident.labels.items()}
-    return bool(incident.group) and (incident.group in rule.groups or not labels.isdisjoint(rule.labels))
+    has_label = any(_has_label(incident, *label.split("=", 1)) for label in rule.labels)
+    return bool(incident.group) and (incident.group in rule.groups or has_label)
+
+
+def _has_label(incident: pb.Incident, key: str, value: str = "") -> bool:
+    """Return whether the incident's group has the label. A business group includes those below it."""
+    actual = incident.labels.get(key)
+    return actual == value or (key == business_groups.LABEL and business_groups.is_selected(actual or "", value))
 
 
 def _has_wanted_event(rule: pb.Rule, incident: pb.Incident) -> bool:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
+from functools import reduce
 from hashlib import sha256
 from typing import Any
 from unicodedata import normalize
@@ -11,6 +12,7 @@ from unicodedata import normalize
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
+from google.protobuf.descriptor import Descriptor
 
 from hasys.api.client import Client
 from hasys.api.client.caller_certificate_identity import CERTIFICATE_KEY, FORWARDED_KEY, MANAGER, USER, Caller
@@ -18,7 +20,7 @@ from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity
 from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.errors import Denied, ElevationRequired, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref
-from hasys.api.schema.user_roles import Role
+from hasys.api.schema.user_roles import Role, manager_administrators_group
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, RpcMethod, service_methods
@@ -31,9 +33,12 @@ from hasys.api.server.permissions import (
     UNSTORED_MONITOR,
     NodeAccess,
 )
+from hasys.model import business_groups
 from hasys.model.errors import HasysError, NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
+from hasys.workflows.manager_enrollment import administrators_access, manager_object
 from tests import ROOT
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster
@@ -44,6 +49,7 @@ pytestmark = pytest.mark.anyio
 
 ACCESS_PAGE = ROOT / "docs" / "reference" / "access.md"
 ROLES = (Role.VIEWER, Role.OPERATOR, Role.EDITOR, Role.ADMINISTRATOR)
+OFFICE_CERTIFICATE = "0" * 64
 
 
 class AnyService:
@@ -168,6 +174,123 @@ async def test_authorizer_matches_documented_permission_table(role: Role) -> Non
     for call, subject, columns in rows:
         allowed = await is_allowed(authorizer, caller, call, subject)
         assert allowed == (columns[ROLES.index(role)] != "-"), (call, subject)
+
+
+def manager_authorizer(ceiling: Role, *accesses: pb.Object) -> Authorizer:
+    """Return the authorizer of a cluster in which the manager ``office`` is enrolled."""
+    log = CommandLog()
+    authorizer = make_authorizer(log)
+    manager = manager_object("office", ceiling, OFFICE_CERTIFICATE)
+    log.must_put(group("web", "n1"), manager, *accesses)
+    manager.manager.status.seen.GetCurrentTime()
+    log.apply(store_pb2.Mutation(put_status=manager))
+    return authorizer
+
+
+def via_office(user: UserIdentity | None) -> Caller:
+    return Caller(MANAGER, "office", user=user, certificate=OFFICE_CERTIFICATE)
+
+
+async def outcome_of(authorizer: Authorizer, caller: Caller, call: str, request: Any) -> str:
+    """Return whether the request is "allowed", "denied", or allowed "after confirmation"."""
+    method = authorizer.wrap_with_authorization(stub_method(METHODS[call]))
+    try:
+        if method.stream is not None:
+            async for _ in method.stream(request, CallContext(caller, None)):
+                pass
+        elif method.serve is not None:
+            await method.serve(request, CallContext(caller, None))
+    except ElevationRequired:
+        return "after confirmation"
+    except (Denied, Invalid):
+        return "denied"
+    except NotFound:  # the empty response is not a visible object
+        pass
+    return "allowed"
+
+
+@pytest.mark.parametrize("elevated", [False, True], ids=["plain", "elevated"])
+@pytest.mark.parametrize("ceiling", ROLES, ids=str)
+@pytest.mark.parametrize("role", [Role.NOBODY, *ROLES], ids=str)
+async def test_every_call_by_role_ceiling_and_elevation(role: Role, ceiling: Role, elevated: bool) -> None:
+    authorizer = manager_authorizer(ceiling, *([access("kim", role)] if role in ROLES else []))
+    caller = via_office(UserIdentity("kim", elevated=elevated))
+    for call, subject, columns in documented_permissions():
+        required = next(candidate for candidate, cell in zip(ROLES, columns, strict=False) if cell != "-")
+        expected = "allowed" if min(role, ceiling) >= required else "denied"
+        if expected == "allowed" and required is Role.ADMINISTRATOR and not elevated:
+            expected = "after confirmation"
+        assert await outcome_of(authorizer, caller, call, request_for(call, subject)) == expected, (call, subject)
+
+
+def objects_with_executed_fields() -> Iterator[pb.Object]:
+    """Yield an object for each field of the schema that names something that a node executes."""
+
+    def paths(message: Descriptor) -> Iterator[tuple[str, ...]]:
+        for field in message.fields:
+            if field.message_type is None and field.name in ("command", "unit", "agent"):
+                yield (field.name,)
+            elif field.name == "service":
+                continue  # This monitor only reads the state of its unit.
+            elif field.message_type is not None and not field.is_repeated:
+                yield from ((field.name, *rest) for rest in paths(field.message_type))
+
+    for kind in KINDS.values():
+        body = pb.Object.DESCRIPTOR.fields_by_name[kind.field].message_type
+        for *parents, name in paths(body.fields_by_name["spec"].message_type) if kind.user_writable else ():
+            obj = pb.Object()
+            getattr(obj, kind.field).metadata.CopyFrom(pb.Metadata(name="x", group="web" if kind.grouped else ""))
+            parent = reduce(getattr, parents, getattr(obj, kind.field).spec)
+            parent.MergeFrom(type(parent)(**{name: ["/bin/id"] if name == "command" else "x"}))
+            yield obj
+
+
+def requests_that_lead_to_root() -> Iterator[tuple[str, Any]]:
+    """Yield the requests that run a command on a node, or that obtain the right to do so."""
+    for obj in objects_with_executed_fields():
+        yield "Resources/Apply", api.ApplyRequest(objects=[obj])
+        if obj.HasField("monitor"):
+            yield "Nodes/TryMonitor", api.TryMonitorRequest(node="n1", group="web", name="x", spec=obj.monitor.spec)
+    for command in (["id"], ["hasys", "drill"], ["hasys", "drill", "web", "--help"], ["hasys", "drill", "web;id"]):
+        spec = pb.OperationSpec(type=pb.OperationSpec.Run, node="n1", command=command)
+        yield "Operations/Create", api.CreateOperationRequest(spec=spec)
+    for obj in (manager_object("office", Role.ADMINISTRATOR, OFFICE_CERTIFICATE), access("lee", Role.ADMINISTRATOR)):
+        yield "Resources/Apply", api.ApplyRequest(objects=[group("web", "n1"), obj])
+    for call in ("Tasks/Submit", "Tasks/Approve", "Resources/SaveFile", "Nodes/GetCa", "Maintenance/AddMember",
+                 "Maintenance/Backup"):  # fmt: skip
+        yield call, request_for(call, "")
+
+
+@proves("T69")
+@pytest.mark.parametrize("ceiling", ROLES, ids=str)
+async def test_only_the_ceiling_admin_lets_a_manager_run_commands(ceiling: Role) -> None:
+    authorizer = manager_authorizer(ceiling, access("kim", Role.ADMINISTRATOR), administrators_access("office"))
+    administrators = [
+        UserIdentity("kim", elevated=True),
+        UserIdentity("lee", (manager_administrators_group("office"),), elevated=True),
+    ]
+    others = [None, UserIdentity("kim"), UserIdentity("admin", elevated=True), UserIdentity("root", elevated=True)]
+    requests = list(requests_that_lead_to_root())
+    assert {"application", "monitor", "systemd_unit", "fencing"} <= {
+        obj.WhichOneof("kind") for obj in objects_with_executed_fields()
+    }
+    for user in (*administrators, *others):
+        for call, request in requests:
+            is_allowed_call = await outcome_of(authorizer, via_office(user), call, request) == "allowed"
+            assert is_allowed_call == (ceiling is Role.ADMINISTRATOR and user in administrators), (user, request)
+
+
+async def test_role_in_a_business_group_follows_the_labels_that_only_administrators_change(two_groups: Cluster) -> None:
+    admin, web, db = await two_groups.client(), group("web"), group("db")
+    web.group.metadata.labels[business_groups.LABEL] = normalize("NFD", "sales, 1공장 / line 2")
+    db.group.metadata.labels[business_groups.LABEL] = "1공장 annex"
+    kim = access("kim", Role.EDITOR, **{business_groups.SELECTOR: "1공장, stores"})
+    await admin.apply([web, db, kim])
+    client = (await enroll_manager(two_groups, Role.EDITOR)).on_behalf("kim")
+    assert [obj.group.metadata.name for obj in (await client.list("Group")).objects] == ["web"]
+    web.group.metadata.labels[business_groups.LABEL] = "stores"
+    with pytest.raises(Invalid, match=pattern("authorization.label_administrator_only")):
+        await client.apply([web])
 
 
 async def test_node_permissions_match_permission_table(cluster: Cluster) -> None:

@@ -14,7 +14,11 @@ import pytest
 from hasys.api.client import join_manager, load_context
 from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.kinds import KINDS, Ref
+from hasys.cli import manager_rights
+from hasys.manager.data_directory import DataDirectory
+from hasys.model.cluster_level import ADMIN_CEILING
 from hasys.model.errors import Refused
+from hasys.node.manager_systemd_units import SandboxedService
 from hasys.node.pki import common_name, fingerprint, organizational_unit, read_certificate
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
@@ -143,3 +147,98 @@ def test_invite_changes_no_manager_when_join_server_cannot_listen(
         result = joinable.run("manager", "invite", "office", "--door-port", joinable.port)
     assert (result.exit_code, "Address already in use" in result.stderr) == (1, True), result.output
     assert not upgraded_cluster.applied
+
+
+def stored_rights(cluster: FakeCluster, name: str) -> tuple[int, bool]:
+    """Return the manager's ceiling, and whether its administrators have a role."""
+    is_granted = Ref("Access", "", f"{name}-administrators") in cluster.objects
+    return cluster.objects[Ref("Manager", "", name)].manager.spec.ceiling, is_granted
+
+
+@pytest.fixture
+def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manager_rights, "is_interactive", lambda: True)
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ((), (pb.Access.Operator, False)),
+        (("--grant",), (pb.Access.Operator, True)),
+        (("--ceiling", "admin", "--yes"), (pb.Access.Administrator, True)),
+        (("--ceiling", "admin", "--yes", "--no-grant"), (pb.Access.Administrator, False)),
+    ],
+)
+def test_script_grants_only_the_rights_that_it_names(
+    upgraded_cluster: FakeCluster,
+    joinable: JoinableCluster,
+    tmp_path: Path,
+    options: tuple[str, ...],
+    expected: tuple[int, bool],
+) -> None:
+    result = joinable.run("manager", "invite", "office", *options, "--out", str(tmp_path / "office"))
+    assert result.exit_code == 0, result.output
+    assert stored_rights(upgraded_cluster, "office") == expected
+    assert has_message(result.output, "cli_manager.admin_warning") == ("admin" in options)
+    certificate = fingerprint(read_certificate(load_context(tmp_path / "office").certificate))
+    assert upgraded_cluster.objects[Ref("Manager", "", "office")].manager.spec.certificate == certificate
+
+
+def test_ceiling_admin_needs_consent_and_an_upgraded_cluster(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster
+) -> None:
+    assert has_message(joinable.run("manager", "invite", "--ceiling", "admin").output, "cli_manager.admin_needs_yes")
+    upgraded_cluster.objects[Ref("Cluster", "", "demo")].cluster.status.level = ADMIN_CEILING - 1
+    result = joinable.run("manager", "invite", "--ceiling", "admin", "--yes")
+    assert has_message(result.output, "cluster_level.unsupported")
+    assert Ref("Manager", "", "manager") not in upgraded_cluster.objects
+
+
+def test_ceiling_changes_without_a_new_certificate_and_revocation_ends_the_grant(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster, tmp_path: Path
+) -> None:
+    assert has_message(joinable.run("manager", "ceiling", "office", "editor").output, "cli_manager.not_enrolled")
+    joinable.run("manager", "invite", "office", "--out", str(tmp_path / "office"))
+    certificate = upgraded_cluster.objects[Ref("Manager", "", "office")].manager.spec.certificate
+    assert has_message(joinable.run("manager", "ceiling", "office", "admin").output, "cli_manager.admin_needs_yes")
+    assert stored_rights(upgraded_cluster, "office") == (pb.Access.Operator, False)
+    assert joinable.run("manager", "ceiling", "office", "admin", "--yes", "--grant").exit_code == 0
+    assert stored_rights(upgraded_cluster, "office") == (pb.Access.Administrator, True)
+    assert upgraded_cluster.objects[Ref("Manager", "", "office")].manager.spec.certificate == certificate
+    assert joinable.run("manager", "revoke", "office").exit_code == 0
+    assert upgraded_cluster.deleted == [Ref("Manager", "", "office"), Ref("Access", "", "office-administrators")]
+
+
+@pytest.fixture
+def manager_clusters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Let ``hasys manager install`` run without systemd, and return the manager's directory of clusters."""
+    data_dir = DataDirectory(tmp_path / "manager")
+    data_dir.create()
+    data_dir.url_file.write_text("https://n1:7443")
+    monkeypatch.setattr("hasys.manager.data_directory.default_data_directory", lambda: data_dir.path)
+    monkeypatch.setattr(SandboxedService, "start", lambda *arguments: None)
+    return data_dir.clusters_dir
+
+
+def test_install_in_a_script_enrolls_only_with_a_ceiling(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster, manager_clusters: Path
+) -> None:
+    result = joinable.run("manager", "install", "--start")
+    assert (result.exit_code, list(manager_clusters.iterdir())) == (0, [])
+    assert has_message(result.output, "cli_manager.local_not_enrolled")
+    assert joinable.run("manager", "install", "--start", "--ceiling", "editor").exit_code == 0
+    assert stored_rights(upgraded_cluster, "manager") == (pb.Access.Editor, True)
+    assert load_context(manager_clusters / "demo").cluster == "demo"
+    assert not has_message(joinable.run("manager", "install", "--start").output, "cli_manager.local_not_enrolled")
+    assert joinable.run("manager", "install", "--start", "--ceiling", "viewer").exit_code == 0
+    assert stored_rights(upgraded_cluster, "manager") == (pb.Access.Viewer, True)
+
+
+@pytest.mark.usefixtures("terminal", "manager_clusters")
+def test_install_on_a_terminal_warns_and_asks_for_the_ceiling(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster
+) -> None:
+    result = joinable.run("manager", "install", "--start", text="admin\n")
+    assert has_message(result.output, "cli_manager.admin_warning")
+    assert "/enter#" in result.stdout
+    assert stored_rights(upgraded_cluster, "manager") == (pb.Access.Administrator, True)

@@ -31,9 +31,9 @@ class JoinableCluster:
         assert result.exit_code == 0, result.output
         return re.findall(r"hasys join (\S+)", result.stdout)
 
-    def run(self, *args: object) -> Result:
-        """Run a command on n1."""
-        return self._hasys("--context", self.base_dir / "client" / "client.yaml", *args)
+    def run(self, *args: object, text: str | None = None) -> Result:
+        """Run a command on n1, with ``text`` as its input."""
+        return self._hasys("--context", self.base_dir / "client" / "client.yaml", *args, text=text)
 
 
 class JoinServerPids(list[int]):

@@ -7,6 +7,7 @@ import { Deferred } from '../components/Deferred'
 import { EventList, mergeEvents } from '../components/EventList'
 import { Health } from '../components/Health'
 import { Heartbeats } from '../components/Heartbeats'
+import NoAccess from '../components/NoAccess'
 import { NodeHealth } from '../components/NodeHealth'
 import { NotFound } from '../components/NotFound'
 import { PageHeader } from '../components/PageHeader'
@@ -18,7 +19,6 @@ import { ShellCommand } from '../components/ShellCommand'
 import { Clusters } from '../generated/hasys/manager/v1/manager_pb'
 import { Maintenance, Status } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
-import { buildGrantCommand } from '../state/access'
 import { getClusterCondition, getGroupRows } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
 import { usePermissions } from '../state/permissions'
@@ -109,7 +109,7 @@ function RemoveClusterButton({ cluster }: { cluster: Cluster }) {
     <ConfirmButton title={t('clusters.remove')} confirmationText={cluster.name} onConfirm={removeCluster}>
       <div>
         <p>{t('clusters.removeHint')}</p>
-        <ShellCommand text="hasys manager list; hasys manager revoke NAME" />
+        <ShellCommand text={`hasys manager revoke ${cluster.manager || 'NAME'}`} />
       </div>
     </ConfirmButton>
   )
@@ -129,8 +129,6 @@ function LeaderSummary({ cluster }: { cluster: Cluster }) {
 
 /** Render the page for a user who has no role in the cluster. */
 function AccessDenied({ cluster }: { cluster: Cluster }) {
-  const { t } = useI18n()
-  const { name } = useVisitor()
   return (
     <div className="stack" style={{ maxWidth: 640 }}>
       <PageHeader
@@ -138,14 +136,7 @@ function AccessDenied({ cluster }: { cluster: Cluster }) {
         state={<ClusterHealth cluster={cluster} condition="stopped" />}
         actions={<RemoveClusterButton cluster={cluster} />}
       />
-      <p>{t('cluster.accessDenied')}</p>
-      <ShellCommand
-        text={buildGrantCommand(
-          { person: name },
-          name.toLowerCase().replace(/[^a-z0-9]+/g, '-') || 'user',
-          'Operator',
-        )}
-      />
+      <NoAccess cluster={cluster} />
     </div>
   )
 }

@@ -3,7 +3,7 @@ import { useDebouncedCallback, useMediaQuery } from '@mantine/hooks'
 import IconSearch from '@tabler/icons-react/icons/IconSearch'
 import IconUserCheck from '@tabler/icons-react/icons/IconUserCheck'
 import type { TFunction } from 'i18next'
-import { useMemo, useState } from 'react'
+import { lazy, Suspense, useMemo, useState } from 'react'
 import { Link } from 'wouter'
 import { AddCluster } from '../components/AddCluster'
 import { BusinessGroupSelect } from '../components/BusinessGroupSelect'
@@ -25,8 +25,11 @@ import {
   needsAttention,
 } from '../state/health'
 import { useAgeInMinutes, useSnapshot } from '../state/liveStore'
+import { isAccessDenied } from '../state/snapshot'
 import { groupPath, nodePath, useUrlParam } from '../state/url'
 import { useVisitor } from '../state/visitor'
+
+const NoAccess = lazy(() => import('../components/NoAccess'))
 
 /**
  * Show whether each group is healthy and would survive the next failure. There is one row for each group,
@@ -103,6 +106,17 @@ function EmptyState({ totalRows }: { totalRows: number }) {
   const snapshot = useSnapshot()
   if (totalRows) return t('overview.noMatch')
   if (!snapshot.time) return t('layout.loading')
+  const denied = [...snapshot.clusters.values()].filter(isAccessDenied)
+  if (denied.length)
+    return (
+      <div className="stack" style={{ alignItems: 'center' }}>
+        <Suspense>
+          {denied.map((cluster) => (
+            <NoAccess key={cluster.id} cluster={cluster} />
+          ))}
+        </Suspense>
+      </div>
+    )
   if (snapshot.clusters.size) return t('overview.none')
   return (
     <div className="stack" style={{ alignItems: 'center' }}>

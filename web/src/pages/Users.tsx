@@ -1,4 +1,4 @@
-import { Alert, Button, Checkbox, Modal, TextInput, Title } from '@mantine/core'
+import { Alert, Button, Checkbox, Modal, Select, TextInput, Title } from '@mantine/core'
 import IconPlus from '@tabler/icons-react/icons/IconPlus'
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
@@ -8,8 +8,11 @@ import { CodeBlock } from '../components/CodeBlock'
 import { Panel } from '../components/Panel'
 import { People as PeopleService, type Person } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
+import { useSnapshot } from '../state/liveStore'
+import { useUrlParam } from '../state/url'
 import { useSave } from './notifications/useSave'
 import { AuditLog } from './users/AuditLog'
+import { ClusterRoles, GrantToUser } from './users/ClusterRoles'
 import { AUDIT_LOG_KEY, USERS_KEY } from './users/queryKeys'
 import { SecondFactorPolicy } from './users/SecondFactorPolicy'
 import { UserRow } from './users/UserRow'
@@ -26,6 +29,21 @@ export default function Users() {
   })
   const [adding, setAdding] = useState(false)
   const [invitation, setInvitation] = useState<Invitation>()
+  const [grantee, setGrantee] = useState('')
+  const { clusters } = useSnapshot()
+  const [clusterId, setClusterId] = useUrlParam('cluster')
+  const cluster = clusters.get(clusterId) ?? [...clusters.values()][0]
+  const clusterSelect = clusters.size > 1 && (
+    <Select
+      label={t('common.cluster')}
+      data={[...clusters.values()].map(({ id, name }) => ({ value: id, label: name }))}
+      value={cluster?.id}
+      onChange={(value) => value && setClusterId(value)}
+      allowDeselect={false}
+      searchable
+      maw={320}
+    />
+  )
   const invite = async (name: string) => {
     const { path, ends } = await rpc(PeopleService.method.invite, { name })
     setInvitation({ name, link: location.origin + BASE_PATH + path, ends })
@@ -45,12 +63,42 @@ export default function Users() {
       <Panel title={t('users.accounts')}>
         <ul>
           {users.data?.people.map((user) => (
-            <UserRow key={user.name} user={user} onInvite={() => invite(user.name)} />
+            <UserRow
+              key={user.name}
+              user={user}
+              onInvite={() => invite(user.name)}
+              onGrant={(id) => {
+                if (id) setClusterId(id)
+                setGrantee(user.name)
+              }}
+            />
           ))}
         </ul>
       </Panel>
+      {clusterSelect}
+      {cluster && users.data && <ClusterRoles key={cluster.id} cluster={cluster} users={users.data.people} />}
       <SecondFactorPolicy />
       <AuditLog />
+      {cluster && grantee && (
+        <Modal
+          opened
+          onClose={() => setGrantee('')}
+          title={t('users.grantTo', { name: grantee })}
+          closeButtonProps={{ 'aria-label': t('action.close') }}
+          size="lg"
+        >
+          <div className="stack">
+            {clusterSelect}
+            <GrantToUser
+              key={cluster.id}
+              cluster={cluster}
+              users={users.data?.people ?? []}
+              user={grantee}
+              onClose={() => setGrantee('')}
+            />
+          </div>
+        </Modal>
+      )}
       <Modal
         opened={adding}
         onClose={() => setAdding(false)}

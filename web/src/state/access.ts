@@ -27,20 +27,7 @@ export function summarizeAccess(entries: readonly Standing[]): AccessSummary[] {
   return [...summaries.values()]
 }
 
-/**
- * Build the command that a cluster administrator runs on a node to grant a role. Names are free text, so they
- * are quoted against both YAML and the shell.
- */
-export function buildGrantCommand(
-  subject: { person: string } | { directoryGroup: string },
-  objectName: string,
-  role: Role,
-): string {
-  const [field, name] = Object.entries(subject)[0] as [string, string]
-  return `hasys apply - <<'END'
-apiVersion: hasys/v1
-kind: Access
-metadata: {name: ${objectName}}
-spec: {${field}: ${JSON.stringify(name)}, role: ${role}}
-END`
+/** Return the value of `--ceiling` for a role. */
+export function toCeilingOption(role: string): string {
+  return role === 'Administrator' ? 'admin' : role.toLowerCase()
 }

@@ -67,7 +67,7 @@ export function listBusinessGroups(rows: readonly GroupRow[]): BusinessGroup[] {
     })
 }
 
-function comparePaths(a: string[], b: string[]): number {
+export function comparePaths(a: string[], b: string[]): number {
   const position = a.findIndex((part, index) => part !== b[index])
   if (position < 0) return a.length - b.length
   return b[position] === undefined

@@ -125,3 +125,9 @@ def test_silence_covers_its_scope_until_it_expires() -> None:
 def test_invalid_rule_is_refused_with_reason(rule: pb.Rule, code: str) -> None:
     with pytest.raises(Refused, match=pattern(code)):
         check_rule(rule)
+
+
+@pytest.mark.parametrize(("selected", "matches"), [("sales", True), ("plant 1", True), ("plant", False)])
+def test_rule_matches_each_business_group_of_a_group(selected: str, matches: bool) -> None:
+    failure = incident(event("ResourceFailed"), labels={"hasys.business-group": "plant 1/line 2, sales"})
+    assert rule_matches(_rule(labels=[f"hasys.business-group={selected}"]), failure) is matches

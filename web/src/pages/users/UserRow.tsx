@@ -10,8 +10,15 @@ import { useSave } from '../notifications/useSave'
 import { AUDIT_LOG_KEY, USERS_KEY } from './queryKeys'
 import { UserAccess } from './UserAccess'
 
+interface UserRowProps {
+  user: Person
+  onInvite: () => Promise<void>
+  /** Opens the form that grants the user a role, in this cluster if one is given. */
+  onGrant: (cluster?: string) => void
+}
+
 /** Show a user, their roles, and the actions that an administrator can take on the account. */
-export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Promise<void> }) {
+export function UserRow({ user, onInvite, onGrant }: UserRowProps) {
   const { t, time } = useI18n()
   const isSelf = useVisitor().name === user.name
   const { run, busy, errorMessage } = useSave(USERS_KEY, AUDIT_LOG_KEY)
@@ -36,7 +43,7 @@ export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Prom
         {user.groups.length > 0 && (
           <div className="quiet small">{t('users.groups', { groups: user.groups.join(', ') })}</div>
         )}
-        <UserAccess user={user} />
+        <UserAccess user={user} onGrant={onGrant} />
         {errorMessage && (
           <Alert color="red" role="alert" mt="xs" p="xs">
             {errorMessage}
@@ -50,12 +57,13 @@ export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Prom
           </ActionIcon>
         </Menu.Target>
         <Menu.Dropdown>
+          {user.standings.length > 0 && <Menu.Item onClick={() => onGrant()}>{t('roles.grant')}</Menu.Item>}
           <Menu.Item onClick={() => run(onInvite)}>{t('users.newLink')}</Menu.Item>
-          <Menu.Item onClick={() => updateUser({ administrator: !administrator })}>
-            {t(administrator ? 'users.notAdministrator' : 'users.makeAdministrator')}
-          </Menu.Item>
           {!isSelf && (
             <>
+              <Menu.Item onClick={() => updateUser({ administrator: !administrator })}>
+                {t(administrator ? 'users.notAdministrator' : 'users.makeAdministrator')}
+              </Menu.Item>
               {user.secondFactor && (
                 <Menu.Item onClick={resetSecondFactor}>{t('secondFactor.reset')}</Menu.Item>
               )}
