@@ -126,6 +126,7 @@ nav:
           - guides/web-manager.md
           - guides/manager-services.md
           - guides/notifications.md
+          - guides/manager-access.md
           - guides/manager-tasks.md
           - guides/manager-recovery.md
           - guides/manager-alerts.md
@@ -247,6 +248,7 @@ nav:
           - development/decisions/0049-policy-and-member-changes.md
           - development/decisions/0050-replacing-a-lost-peer.md
           - development/decisions/0051-detection-netbios-and-console-menu.md
+          - development/decisions/0052-the-ceiling-admin.md
           - development/decisions/0053-tasks.md
           - development/decisions/0054-second-factor-and-confirmation.md
           - development/decisions/0055-protected-web-manager.md
@@ -262,6 +264,7 @@ nav:
       - ko/manager-services.md
       - ko/manager-accounts.md
       - ko/manager-picture.md
+      - ko/manager-access.md
       - ko/manager-tasks.md
       - ko/manager-recovery.md
       - ko/manager-servers.md

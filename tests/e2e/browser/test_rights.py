@@ -10,6 +10,7 @@ from playwright.sync_api import Locator, Page, expect
 
 from tests.e2e.browser.navigation import visit
 from tests.e2e.browser.rights import LogInAs, SetCeiling
+from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster
 
 
@@ -48,6 +49,8 @@ def group_link(page: Page, name: str) -> Locator:
     return page.get_by_role("table").get_by_role("link", name=name, exact=True)
 
 
+@proves("F9")
+@pytest.mark.deep
 def test_role_in_a_business_group_is_granted_and_revoked_by_form(page: Page, log_in_as: LogInAs) -> None:
     lee = log_in_as(None, name="lee")
     expect(lee.get_by_text("Your account lee has no role in the cluster demo.")).to_be_visible()

@@ -26,7 +26,7 @@ from tests.support.lab.manager import Receiver
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.filterwarnings("ignore:.*deprecated")]
 
 WEB, MANAGER = "http://192.0.2.100:8080/", "https://n3:7443"
-HOSTS = {"n3": ADDRESSES["n3"], "n4": ADDRESSES["n4"], company.OIDC_HOST: company.ADDRESS}
+HOSTS = {"n1": ADDRESSES["n1"], "n3": ADDRESSES["n3"], "n4": ADDRESSES["n4"], company.OIDC_HOST: company.ADDRESS}
 
 
 @pytest.fixture(scope="module")
@@ -66,7 +66,6 @@ def install_manager(page: Reader, browser: Browser) -> Page:
     ui.confirm(tab, "Add cluster")
     expect(tab.get_by_role("dialog")).to_be_hidden()
     ui.navigate(tab, "Overview")
-    page.run_through("hasys apply -f kim.yaml")
     ui.expect_group(tab, "web")
     ui.expect_live(tab)
     return tab
@@ -87,7 +86,7 @@ def switch_over(servers: Servers, tab: Page) -> None:
 @pytest.mark.page("guides/web-manager.md")
 def test_web_manager(servers: Servers, page: Reader, browser: Browser) -> None:
     admin = install_manager(page, browser)
-    assert re.search(r"office +Operator +\d{4}-", page.run_through("hasys manager list"))
+    assert re.search(r"office +Editor +\d{4}-", page.run_through("hasys manager list"))
 
     ui.navigate(admin, "Users")
     ui.click(admin, "Add user")
@@ -96,9 +95,11 @@ def test_web_manager(servers: Servers, page: Reader, browser: Browser) -> None:
     user = ui.redeem_link(browser, admin.get_by_role("dialog").get_by_text("/enter#").inner_text())
     expect(user.get_by_role("link", name="web", exact=True)).to_have_count(0)
     admin.keyboard.press("Escape")
-    ui.click(admin, "Grant permissions")
-    servers["n1"].run(admin.get_by_role("dialog").get_by_text("hasys apply").inner_text() + "\n")
-    admin.keyboard.press("Escape")
+    admin.get_by_role("region", name="Accounts").get_by_role("button", name="Grant role").click()
+    admin.get_by_role("dialog").get_by_label("Operator", exact=True).check()
+    ui.confirm(admin, "Grant role")
+    servers["n1"].run(admin.get_by_text(re.compile(r"^hasys approve \w+$")).inner_text() + " --yes")
+    expect(admin.get_by_role("dialog")).to_have_count(0)
     ui.expect_group(user, "web")
 
     switch_over(servers, user)
@@ -125,6 +126,19 @@ def test_web_manager(servers: Servers, page: Reader, browser: Browser) -> None:
     assert servers["n3"].run(f"curl -sk {MANAGER}", check=False).status != 0
     servers["n3"].run("test -f /var/lib/hasys-manager/manager.db")
     assert "Hello" in servers.get(WEB)
+
+
+@pytest.mark.page("guides/manager-access.md")
+def test_manager_on_a_node_needs_only_the_browser(servers: Servers, page: Reader, browser: Browser) -> None:
+    try:
+        admin = ui.redeem_link(browser, ui.find_link(page.run_through("install --start")), username="kim")
+        ui.expect_group(admin, "web")
+        ui.navigate(admin, "Users")
+        expect(admin.get_by_text("Administrators can make every change")).to_be_visible()
+        page.run_rest()
+        expect(admin.get_by_text("no user has a higher role than Editor")).to_be_visible()
+    finally:
+        servers["n1"].run("hasys manager install --remove; hasys manager revoke manager", check=False)
 
 
 @pytest.mark.page("guides/single-sign-on.md")

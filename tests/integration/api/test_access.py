@@ -596,6 +596,7 @@ async def test_manager_is_limited_by_its_ceiling(two_groups: Cluster) -> None:
         await editor.delete(Ref("Manager", "", "office"))
 
 
+@proves("T69")
 @pytest.mark.parametrize("server", ["n1", "n2"])
 async def test_administrator_needs_elevation_through_manager(two_groups: Cluster, server: str) -> None:
     admin = await two_groups.client()
