@@ -8,7 +8,11 @@ export function ShellCommand({ text }: { text: string }) {
   const { t } = useI18n()
   return (
     <div className="row" style={{ marginTop: 8 }}>
-      <Code block tabIndex={0} style={{ flex: 1, minWidth: 0, whiteSpace: 'pre-wrap', overflowWrap: 'anywhere' }}>
+      <Code
+        block
+        tabIndex={0}
+        style={{ flex: 1, minWidth: 0, whiteSpace: 'pre-wrap', overflowWrap: 'anywhere' }}
+      >
         {text}
       </Code>
       <CopyButton value={text}>

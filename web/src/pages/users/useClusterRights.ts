@@ -81,7 +81,9 @@ export function useClusterRights(cluster: Cluster, users: readonly Person[]) {
     const stored = await Promise.all(objects.map(getStored))
     const [input, base] = await Promise.all([objects, stored.flat()].map(toManifest))
     const files = { 'base.yaml': new TextEncoder().encode(base) }
-    return runTask({ title, arguments: ['apply', '-f', '-', '--base', 'base.yaml'], input, files }).finally(refresh)
+    return runTask({ title, arguments: ['apply', '-f', '-', '--base', 'base.yaml'], input, files }).finally(
+      refresh,
+    )
   }
 
   async function revoke(access: Access, title: string): Promise<boolean> {
@@ -115,6 +117,8 @@ export function wrapAccess(value: Access): Object$ {
 }
 
 async function toManifest(objects: readonly Object$[]): Promise<string> {
-  const specs = objects.map(({ kind }) => ({ kind: { ...kind, value: { ...kind.value, status: undefined } } }) as Object$)
+  const specs = objects.map(
+    ({ kind }) => ({ kind: { ...kind, value: { ...kind.value, status: undefined } } }) as Object$,
+  )
   return specs.length ? (await rpc(Manifests.method.write, { objects: specs })).yaml : ''
 }
