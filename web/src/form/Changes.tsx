@@ -58,7 +58,7 @@ function ChangeDiff({ change: { before, after } }: { change: Change }) {
   const { getChoiceLabel } = useFieldLabels()
   const manifest = after ?? before
   if (!manifest) return null
-  const lines = before && after ? diffValues(before, after) : []
+  const lines = !after ? [] : before ? diffValues(before, after) : diffValues({}, { spec: after.spec })
   const format = (path: string, value: string) => {
     const field = findField(manifest.kind, path)
     if (field?.valueType === 'truth') return t(value === 'true' ? 'review.on' : 'review.off')

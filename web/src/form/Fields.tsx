@@ -41,6 +41,8 @@ const RARELY_USED = new Set([
   'wayIn',
   'on',
   'fromBackup',
+  'insecure',
+  'statuses',
 ])
 
 function isRarelyUsed(kind: string, { name }: Field): boolean {

@@ -2,6 +2,7 @@ import { TextInput } from '@mantine/core'
 import type { InventoryResponse } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
 import { DISPLAY_NAME_LABEL } from '../state/displayName'
+import { useCluster } from '../state/liveStore'
 import { FormContext } from './context'
 import type { Draft } from './draft'
 import { Fields } from './Fields'
@@ -48,6 +49,9 @@ export function ObjectForm({
   const objectFaults = faults.get(getManifestKey(manifest)) ?? new Map<string, string>()
   const group = draft.items.find((other) => other.kind === 'Group')
   const nodes = (group?.spec.nodes ?? []).map((node: { name: string }) => node.name)
+  const otherGroups = [...(useCluster(draft.cluster)?.groups.keys() ?? [])].filter(
+    (name) => name !== draft.group,
+  )
   if (!message) return null
   const generalFaults = [...objectFaults].filter(
     ([path]) => !path.startsWith('spec.') && path !== 'metadata.name',
@@ -57,7 +61,7 @@ export function ObjectForm({
       value={{
         kind: manifest.kind,
         faults: objectFaults,
-        getSuggestions,
+        getSuggestions: (field) => (field === 'spec.needs' ? otherGroups : getSuggestions(field)),
         findNodesMissing: (path, value) => findNodesMissing(manifest.kind, path, value, nodes, inventories),
         members,
         isFarm: group?.spec.mode === 'Farm',
@@ -127,7 +131,7 @@ export function DisplayNameInput({ manifest, onChange }: Pick<ObjectFormProps, '
   return (
     <TextInput
       label={t('settings.displayName')}
-      description={t('settings.displayNameHint')}
+      description={manifest.kind === 'Group' && t('settings.displayNameHint')}
       placeholder={manifest.metadata.name}
       value={manifest.metadata.labels?.[DISPLAY_NAME_LABEL] ?? ''}
       maxLength={MAX_DISPLAY_NAME_LENGTH}

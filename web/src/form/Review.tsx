@@ -14,6 +14,7 @@ import { pickTaskNode, useTasks } from '../state/tasks'
 import { Changes } from './Changes'
 import { buildSaveTask, type Draft, EditConflictError, saveDraft, serializeManifests } from './draft'
 import { createFault, type Faults, type FormFault, indexFaults, useFaultTexts } from './faults'
+import { MissingDirectories } from './MissingDirectories'
 import { checkPrograms, listNewPrograms, type ProgramCheck, type ProgramUse } from './programs'
 import classes from './Review.module.css'
 
@@ -147,6 +148,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
         {result && (
           <div className="stack">
             <Changes changes={changes} active={active} />
+            <MissingDirectories draft={draft} />
             {missing.length > 0 && (
               <Alert color="red" role="alert" title={t('review.programsMissing')}>
                 {missing

@@ -37,7 +37,8 @@ export function useInputProps({ field, path }: Pick<InputProps, 'field' | 'path'
     description: limits.filter(Boolean).join(' ') || undefined,
     error: fault,
     withAsterisk: rule.required,
-    disabled: stored && rule.immutable,
+    // The text of a disabled input is too faint to read.
+    ...(stored && rule.immutable && { readOnly: true, variant: 'filled' }),
   }
 }
 
@@ -53,6 +54,7 @@ export function ScalarInput({ field, path, data, onChange }: InputProps) {
     return (
       <Switch
         {...rest}
+        disabled={rest.readOnly}
         checked={data ?? false}
         onChange={(event) => onChange(path, event.currentTarget.checked || undefined)}
       />

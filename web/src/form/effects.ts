@@ -1,4 +1,5 @@
 // Pure functions for the immediate effects of saving changes.
+import { displayName } from '../state/displayName'
 import { type Change, diffValues, getManifestKey, type Manifest } from './manifests'
 import { getFields, SPECS } from './schema'
 
@@ -48,7 +49,7 @@ export function getEffects(changes: readonly Change[], active: string): Effect[]
 function getChangeEffects({ before, after }: Change, active: string): Effect[] {
   const manifest = after ?? before
   if (!manifest) return []
-  const name = manifest.metadata.name
+  const name = displayName(manifest.metadata.name, manifest.metadata.labels)
   if (manifest.kind === 'Monitor') return [{ kind: after ? 'watches' : 'unwatched', name, disruptive: false }]
   if (manifest.kind === 'Cluster') return [{ kind: 'times', name, disruptive: false }]
   if (manifest.kind === 'Fencing') return [{ kind: after ? 'fenced' : 'unfenced', name, disruptive: false }]

@@ -39,7 +39,7 @@ export function findAddressOwner(
 ): string {
   const host = address.split('/')[0]?.toLowerCase() ?? ''
   const owner = [...cluster.groups].find(
-    ([name, group]) => !except.includes(name) && group.addresses.includes(host),
+    ([name, group]) => !except.includes(name) && group.view?.addresses.includes(host),
   )
   return owner ? displayName(owner[0], owner[1].labels) : ''
 }

@@ -180,12 +180,16 @@ function StatusSummary({
   const since = time(details.since ?? (view.active ? view.since : undefined))
   const serving = view.seats.filter((instance) => view.nodes[instance.node] === 'Active').length
   const locationText = view.seats.length
-    ? t('group.serving', { group: view.name, count: serving, all: view.seats.length })
+    ? t('group.serving', {
+        group: displayName(view.name, view.labels),
+        count: serving,
+        all: view.seats.length,
+      })
     : view.active
-      ? t('group.runs', { group: view.name, node: view.active, time: since })
+      ? t('group.runs', { group: displayName(view.name, view.labels), node: view.active, time: since })
       : since
-        ? t('group.notRunning', { group: view.name, time: since })
-        : t('action.notRunning', { group: view.name })
+        ? t('group.notRunning', { group: displayName(view.name, view.labels), time: since })
+        : t('action.notRunning', { group: displayName(view.name, view.labels) })
   const cause = view.active && !view.heldBy ? details.cause : view.reason
   const outlook = unreachable
     ? ''

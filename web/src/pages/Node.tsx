@@ -15,6 +15,7 @@ import { QuarantinePanel } from '../components/recovery/Quarantine'
 import type { NodeView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
 import { getNodeActions } from '../state/actions'
+import { displayName } from '../state/displayName'
 import { useSnapshot } from '../state/liveStore'
 import { usePermissions } from '../state/permissions'
 import { isNodeRunning } from '../state/servers'
@@ -47,7 +48,9 @@ function NodeContent({
   const groups = [...cluster.groups.values()].flatMap(({ view }) =>
     view && node.name in view.nodes ? [view] : [],
   )
-  const activeGroups = groups.filter((view) => view.active === node.name).map((view) => view.name)
+  const activeGroups = groups
+    .filter((view) => view.active === node.name)
+    .map((view) => displayName(view.name, view.labels))
   const events = mergeEvents(
     cluster.events.filter((event) => event.node === node.name || event.regarding?.name === node.name),
   )

@@ -5,6 +5,7 @@ import IconSearch from '@tabler/icons-react/icons/IconSearch'
 import { useEffect, useMemo, useState } from 'react'
 import { useI18n } from '../../i18n/format'
 import { translateEventTemplate } from '../../i18n/labels'
+import { displayName } from '../../state/displayName'
 import { splitLastTerm } from '../../state/eventHistory'
 import { useSnapshot } from '../../state/liveStore'
 
@@ -67,11 +68,10 @@ function useSearchSuggestions(term: string): Suggestion[] {
     const toSuggestions = (field: string, values: string[], hint: string) =>
       [...new Set(values)].sort().map((value) => ({ term: `${field}:${value}`, hint }))
     return [
-      ...toSuggestions(
-        'group',
-        clusters.flatMap((cluster) => [...cluster.groups.keys()]),
-        t('common.group'),
-      ),
+      ...[...new Map(clusters.flatMap((cluster) => [...cluster.groups]))].map(([name, { labels }]) => ({
+        term: `group:${name}`,
+        hint: displayName(t('common.group'), labels), // The hint is searched too.
+      })),
       ...toSuggestions(
         'node',
         clusters.flatMap((cluster) => [...cluster.nodes.keys()]),

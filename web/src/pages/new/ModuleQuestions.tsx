@@ -75,7 +75,10 @@ export function ModuleQuestions({ questions, answers, onAnswer, faults = {} }: M
         <Select
           key={name}
           {...props}
-          data={question.of}
+          data={question.of.map((choice) => ({
+            value: choice,
+            label: t(`new.choice_${choice}`, { defaultValue: choice }),
+          }))}
           value={value || null}
           onChange={(next) => onAnswer(name, next ?? '')}
           allowDeselect={question.optional}

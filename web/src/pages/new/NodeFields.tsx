@@ -16,7 +16,13 @@ export function SourceNodeField({
 }: NodeFieldProps & { onChange: (node: string) => void }) {
   const { t } = useI18n()
   return (
-    <Radio.Group label={t('new.source')} description={t('new.sourceHint')} value={source} onChange={onChange}>
+    <Radio.Group
+      label={t('new.source')}
+      description={t('new.sourceHint')}
+      withAsterisk
+      value={source}
+      onChange={onChange}
+    >
       <div className="row wrap" style={{ gap: '8px 24px', marginTop: 8 }}>
         {getEligibleNodes(cluster)
           .sort()
