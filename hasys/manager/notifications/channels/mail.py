@@ -7,6 +7,7 @@ import smtplib
 import socket
 import ssl
 from datetime import UTC, datetime
+from email.header import Header
 from email.headerregistry import Address
 from email.message import EmailMessage
 from email.policy import SMTP
@@ -131,7 +132,8 @@ def build_email(contact: pb.Contact, message: Message) -> EmailMessage:
         # Python would fold a subject of 70 to 77 characters before its first word, which adds a leading space.
         mail.set_raw("Subject", message.subject)
     else:
-        mail["Subject"] = message.subject
+        # The default encoder drops a space at which it folds the line between two encoded words.
+        mail.set_raw("Subject", Header(message.subject, "utf-8", header_name="Subject").encode())
     mail["Date"] = format_datetime(datetime.fromtimestamp(message.created, UTC))
     mail["Message-ID"] = f"<{message.id}@hasys.invalid>"
     mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies
