@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import difflib
 import hashlib
 import shlex
 import sys
@@ -84,12 +85,24 @@ def describe(task: api.Task) -> Iterator[str]:
             yield from _quote(text)
         elif content:
             yield msg("cli_approve.binary_file", "  This file is not text. Approve only if you trust its source.")
+    if difference := _diff_with_base(task.spec):
+        yield msg("cli_approve.difference", "The input differs from base.yaml in these lines:")
+        yield from _quote("\n".join(difference))
     yield msg("cli_approve.command", "Runs as root on {node}: {command}", node=task.node, command=_command_line(task))
     if _COMMANDS_WITH_SECRET_RESULTS.intersection(task.spec.arguments):
         yield msg(
             "cli_approve.secret_results",
             "WARNING: the web manager receives the result, which can contain keys, tokens or the data of a service.",
         )
+
+
+def _diff_with_base(spec: api.TaskSpec) -> list[str]:
+    """Return the change that a settings form requests. ``hasys apply`` refuses it unless the base is what is stored."""
+    command = [argument for argument in spec.arguments if argument not in ("--prune", "--check-programs")]
+    if command != ["apply", "-f", "-", "--base", "base.yaml"] or not spec.files.get("base.yaml"):
+        return []
+    base = spec.files["base.yaml"].decode(errors="replace")
+    return list(difflib.unified_diff(base.split("\n"), spec.input.split("\n"), lineterm=""))[2:]
 
 
 def _command_line(task: api.Task) -> str:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from hasys.api.schema.manifest import load
-from hasys.manager.services.modules import module_to_proto, validate_and_render_command
+from hasys.manager.services.modules import Modules, module_to_proto, validate_and_render_command
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.modules.builtin import builtin_modules
+from hasys.model.errors import Refused
+from hasys.modules import signed_archive
+from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
 
 DISCOVERED = {
     "unit": "mariadb.service",
@@ -55,3 +60,13 @@ def test_install_command_is_offered_when_answers_need_discovery() -> None:
 def test_invalid_answer_is_reported_for_its_question(question: str, answer: str) -> None:
     result = _render(**{"address": "192.0.2.9/24", question: answer})
     assert (set(result.faults), result.text, result.command) == ({question}, "", "")
+
+
+@pytest.mark.anyio
+async def test_uploaded_archive_is_read_only_if_its_signature_is_valid() -> None:
+    key = Ed25519PrivateKey.generate()
+    archive = signed_archive.pack(signed_archive.read_module_files(LIBRARY_DIR / "mirror"), key)
+    [module] = (await Modules().list(pb.ListModulesRequest(archive=archive), Mock())).modules
+    assert (module.name, module.signer) == ("mirror", signed_archive.fingerprint(key.public_key().public_bytes_raw()))
+    with pytest.raises(Refused):
+        await Modules().list(pb.ListModulesRequest(archive=archive + b"x"), Mock())
