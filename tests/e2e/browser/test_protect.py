@@ -60,6 +60,7 @@ def open_manager(browser: Browser, cluster: Cluster, language: str) -> Iterator[
             page = context.new_page()
             page.set_viewport_size({"width": 1440, "height": 900})
             page.goto(re.sub(r"//[^:]+:", "//127.0.0.1:", playground.url), timeout=120_000)
+            page.get_by_role("navigation").first.wait_for()  # The link has logged the user in.
             yield page
     finally:
         stop.set()
@@ -154,3 +155,21 @@ def test_editor_prepares_a_node_and_installs_an_own_module_with_approvals(
         expect(page.get_by_role("heading", level=1, name="notes")).to_be_visible()
     servers.wait_redundant("notes", timeout=90)
     assert shell(servers, "n2", "cat /srv/notes/a").strip() == "kept"
+
+
+def test_wizard_replicates_a_directory_that_the_nodes_do_not_have_yet(browser: Browser, servers: Cluster) -> None:
+    for node in servers.nodes:
+        booted.disk_at(servers.machine(node), "/srv/disk")
+    with open_manager(browser, servers, "en") as page:
+        visit(page, "/new?way=questions")
+        page.get_by_label("Display name").fill("files")
+        page.get_by_label("What to run").first.click()
+        page.get_by_role("option", name="Nothing, only data").click()
+        page.get_by_label("Directory", exact=True).fill("/srv/disk/files")
+        page.get_by_role("radio", name="n2").check()
+        page.get_by_role("button", name="Review and save").click()
+        expect(page.get_by_role("alert")).to_contain_text("n2 has no directory /srv/disk/files")
+        page.get_by_role("button", name="Create as empty directories").click()
+        expect(page.get_by_role("alert")).to_have_count(0, timeout=protecting.TASK_TIMEOUT_MS)
+        page.get_by_role("button", name="Save", exact=True).click()
+        assert servers.wait_redundant("files", timeout=90) == "n2"

@@ -10,7 +10,7 @@ from playwright.sync_api import Page, expect
 
 from hasys.lab.cluster import CommandFailed, address_manifest, application_manifest, group_manifest
 from tests.e2e.browser.navigation import visit
-from tests.e2e.browser.protecting import TASK_TIMEOUT_MS, finish_task
+from tests.e2e.browser.protecting import finish_task
 from tests.e2e.browser.rights import SetCeiling
 from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster
@@ -129,23 +129,6 @@ def test_approved_command_change_is_refused_after_a_typo_or_a_concurrent_change(
     finish_task(page, "en", approve)
     assert "4000" in cluster.hasys("get", "application", "job-app", "-o", "yaml")
     cluster.hasys("delete", "group", "job")
-
-
-@pytest.mark.deep
-def test_wizard_replicates_a_directory_that_the_nodes_do_not_have_yet(page: Page, cluster: Cluster) -> None:
-    visit(page, "/new?way=questions")
-    page.get_by_label("Display name").fill("files")
-    page.get_by_label("What to run").first.click()
-    page.get_by_role("option", name="Nothing, only data").click()
-    page.get_by_label("Directory", exact=True).fill("/srv/files")
-    page.get_by_role("radio", name="n2").check()
-    page.get_by_role("button", name="Review and save").click()
-    expect(page.get_by_role("alert")).to_contain_text("n2 has no directory /srv/files")
-    page.get_by_role("button", name="Create as empty directories").click()
-    expect(page.get_by_role("alert")).to_have_count(0, timeout=TASK_TIMEOUT_MS)
-    page.get_by_role("button", name="Save", exact=True).click()
-    assert cluster.wait_redundant("files") == "n2"
-    cluster.hasys("delete", "group", "files")
 
 
 def test_error_opens_the_tab_that_has_the_field(page: Page) -> None:
