@@ -33,6 +33,7 @@ from hasys.store.backup_restore import Backup
 from hasys.util import grpc_event_loop
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.workflows.progress import ProgressCallback
 
@@ -59,6 +60,8 @@ class RestorePlan:
     """The groups that this member knows and the backup does not."""
     lost_members: tuple[str, ...]
     """The members that this member knows and the backup does not."""
+    managers: tuple[pb.Manager, ...] = ()
+    """The web managers that stay enrolled. Those in the backup never do, because one may have been revoked since."""
 
 
 @contextmanager
@@ -161,7 +164,7 @@ def execute_restore(plan: RestorePlan, on_progress: ProgressCallback, on_warning
     config = load(plan.member_dir)
     _stop_member(config)
     if config.etcd is None:
-        log_replacement.replace_log(config, plan.backup)
+        log_replacement.replace_log(config, plan.backup, plan.managers)
     else:
         from hasys.store.etcd import state_import
 

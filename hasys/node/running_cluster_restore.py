@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 
 from hasys.api.client import Client
 from hasys.config import Member, NodeConfig
@@ -56,8 +57,7 @@ def restore_all_members(
         systemd_unit_installer.stop_service(config)
     _wait_until_stopped(others)
     with cluster_restore.plan_restore(backup, config.path.parent.parent, config.name) as plan:
-        cluster_restore.execute_restore(plan, on_progress, on_warning)
-    grpc_event_loop.run(_enroll_managers(config, managers))
+        cluster_restore.execute_restore(replace(plan, managers=managers), on_progress, on_warning)
     _wait(lambda: grpc_event_loop.run(_explain_missing_votes(config)))
     on_progress(msg("restore.all_rejoined", "all members are running in the restored cluster"))
 
@@ -88,7 +88,7 @@ def rejoin_after(
 
 async def _inspect_cluster(
     config: NodeConfig, restored: Sequence[Member]
-) -> tuple[list[Member], list[str], list[pb.Object]]:
+) -> tuple[list[Member], list[str], tuple[pb.Manager, ...]]:
     """Return the other members in the order of their stop, the groups, and the web managers. Raises ``Refused``."""
     async with Client(local_context(config)) as client:
         views = (await client.members()).members
@@ -103,10 +103,7 @@ async def _inspect_cluster(
             )
         others = sorted((m for m in members if m.name != config.name), key=lambda m: not m.runs_groups)
         groups = [obj.group.metadata.name for obj in (await client.list("Group")).objects]
-        managers = [
-            pb.Object(manager=pb.Manager(metadata=pb.Metadata(name=obj.manager.metadata.name), spec=obj.manager.spec))
-            for obj in (await client.list("Manager")).objects
-        ]
+        managers = tuple(obj.manager for obj in (await client.list("Manager")).objects)
     return others, groups, managers
 
 
@@ -153,12 +150,6 @@ def _wait_until_stopped(members: Sequence[Member]) -> None:
         return running and msg("restore.still_running", "{node} is still running", node=running)
 
     _wait(explain)
-
-
-async def _enroll_managers(config: NodeConfig, managers: Sequence[pb.Object]) -> None:
-    if managers:
-        async with Client(local_context(config)) as client:
-            await client.apply(managers)
 
 
 async def _explain_missing_votes(config: NodeConfig) -> str:

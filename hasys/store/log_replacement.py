@@ -24,6 +24,7 @@ from hasys.store.log.file_operations import LogDirectory, replace_atomically
 from hasys.store.log.membership import Membership
 from hasys.store.sites import generations
 from hasys.v1 import histories_pb2 as pb
+from hasys.v1 import objects_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,14 +52,16 @@ def read_local_log(config: NodeConfig) -> LocalLog:
     return LocalLog(journal.term, members.current.members, groups)
 
 
-def replace_log(config: NodeConfig, backup: Backup) -> None:
+def replace_log(config: NodeConfig, backup: Backup, managers: Sequence[objects_pb2.Manager] = ()) -> None:
     """Archive this member's log and start a new cluster generation from the backup. Raises ``Refused`` or ``OSError``.
 
     The counters also pass those of any generation that began after the backup, such as an earlier restore of the same
-    file, because guards and replicas remember them.
+    file, because guards and replicas remember them. ``managers`` are the web managers that stay enrolled.
     """
     steps = 1 + max(0, read_local_log(config).term // RECOVERY_JUMP - backup.header.term // RECOVERY_JUMP)
     state = backup_restore.prepare_restored_state(backup, config, steps)
+    for manager in managers:
+        state.objects.add(manager=manager).manager.metadata.resource_version = state.index
     backup_restore.check_all_stopped(backup_restore.store_members(state, config), config)
     first = backup_restore.build_first_snapshot(config, backup, state, steps)
     with _locked_data_directory(config) as directory:
