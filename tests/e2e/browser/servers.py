@@ -25,7 +25,7 @@ class Rights:
     password: str = ""
     """Entered if the page asks for it."""
     approve: RunCommand | None = None
-    """Runs the ``hasys approve`` command if the page shows one."""
+    """Starts the ``hasys approve`` command that the page shows, without waiting for its end."""
 
 
 NO_RIGHTS = Rights()

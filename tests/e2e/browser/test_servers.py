@@ -155,7 +155,7 @@ def test_patch_run_reboots_its_own_node_and_that_of_the_manager(site: Site, tab:
 @pytest.mark.parametrize("site", [{"ceiling": "operator"}], indirect=True)
 def test_approved_patch_run_stops_at_a_failure_and_continues(site: Site, tab: Page) -> None:
     n1, witness = site.lab.machines["n1"], site.lab.machines["w"]
-    rights = Rights(approve=lambda command: _run_on(n1)(f"{command} --yes"))
+    rights = Rights(approve=lambda command: n1.spawn(*hasys_command(), *command.split()[1:], "--yes"))
     site.wait_ready_for_patching()
     witness.run("touch", "/root/broken")
     _switch_to_korean(tab)
@@ -261,9 +261,8 @@ def test_downloaded_backup_is_restored_and_nodes_are_diagnosed(site: Site, tab: 
     site.assert_has_all_writes(site.lab.machines["n2"])
 
     open_nodes(tab, "en", "w")
-    for key, text in (("servers.log", "store"), ("servers.renew", "renewed until")):
-        click(tab, "en", key)
-        expect(_finish_task(tab)).to_contain_text(text)
-        ui.confirm(tab, "Close")
+    click(tab, "en", "servers.renew")
+    expect(_finish_task(tab)).to_contain_text("renewed until")
+    ui.confirm(tab, "Close")
     click(tab, "en", "servers.doctor")
     expect(tab.get_by_role("log").first).to_contain_text("node certificate")

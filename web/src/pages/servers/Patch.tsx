@@ -234,7 +234,9 @@ function RunPanel({ cluster, run: { server, view }, isResponding, isBusy, start 
           view.message && <p className="quiet small">{t('patch.waitsFor', { reason: view.message })}</p>
         )}
         {isStopped && <Output text={view.output} />}
-        {isStopped && view.node && <p className="small">{t('patch.outOfService', { node: view.node })}</p>}
+        {isStopped && cluster.nodes.get(view.node)?.state === 'Drained' && (
+          <p className="small">{t('patch.outOfService', { node: view.node })}</p>
+        )}
         {canAct && (
           <div className="row wrap">
             <Button loading={isBusy} onClick={() => start(server, ['--continue'])}>

@@ -1,0 +1,18 @@
+"""Test the jobs on the page of a node that change nothing."""
+
+from __future__ import annotations
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.e2e.browser.servers import click, open_nodes, wait_for
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+
+
+def test_page_of_a_node_shows_its_certificate_and_its_log(page: Page) -> None:
+    open_nodes(page, "en", "n2")
+    expect(page.get_by_role("region", name="Administration")).to_contain_text("valid until")
+    click(page, "en", "servers.log")
+    wait_for(page, "en", page.locator("[data-task-state=Succeeded]"))
+    expect(page.get_by_role("log").first).to_contain_text("hasys.store")
