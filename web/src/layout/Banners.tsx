@@ -12,6 +12,7 @@ import classes from './Banners.module.css'
 import { DeliveryWarning } from './DeliveryWarning'
 import { ProtectionNotice } from './ProtectionNotice'
 import { useAlerts } from './useAlerts'
+import { useDesktopNotifications } from './useDesktopNotifications'
 import { useTabAlert } from './useTabAlert'
 
 /** Show in the header whether the data is live, or else how old it is. */
@@ -46,6 +47,7 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
   )
   const alerts = useAlerts()
   useTabAlert(alerts)
+  useDesktopNotifications(alerts)
   return (
     <div className={classes.banners} aria-live="polite">
       {stale && (

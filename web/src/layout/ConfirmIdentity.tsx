@@ -1,5 +1,5 @@
 // The dialog that asks for the password again before a sensitive call. `rpc` opens it.
-import { Alert, Button, Modal, PasswordInput } from '@mantine/core'
+import { Alert, Anchor, Button, Modal, PasswordInput } from '@mantine/core'
 import { useMutation } from '@tanstack/react-query'
 import { useEffect, useState } from 'react'
 import { rpc } from '../api/client'
@@ -40,6 +40,7 @@ export default function ConfirmIdentity({ onDone }: { onDone: (confirmed: boolea
       title={t('confirm.title')}
       zIndex={Z_INDEX}
       centered
+      styles={{ title: { fontWeight: 650 } }}
       withCloseButton={false}
       attributes={{ header: { role: 'presentation' }, content: OWNS_ESCAPE }}
     >
@@ -66,9 +67,10 @@ export default function ConfirmIdentity({ onDone }: { onDone: (confirmed: boolea
           />
         )}
         {secondFactor && !oidc && (
-          <button
+          <Anchor
+            component="button"
             type="button"
-            className="link small"
+            size="sm"
             style={{ alignSelf: 'flex-start' }}
             onClick={() => {
               setUsesCode(!usesCode)
@@ -78,7 +80,7 @@ export default function ConfirmIdentity({ onDone }: { onDone: (confirmed: boolea
             {...OWNS_ESCAPE}
           >
             {t(usesCode ? 'confirm.usePassword' : 'confirm.useCode')}
-          </button>
+          </Anchor>
         )}
         {confirm.error && (
           <Alert color="red" role="alert">

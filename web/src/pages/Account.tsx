@@ -7,6 +7,7 @@ import { Own, type Session } from '../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../i18n/format'
 import { useUpdateVisitor, useVisitor } from '../state/visitor'
 import classes from './Account.module.css'
+import { DesktopNotificationPanel } from './account/DesktopNotificationPanel'
 import { SecondFactorPanel } from './account/SecondFactorPanel'
 
 /** Render the user's own account: time zone, password, second factor and active sessions. */
@@ -18,6 +19,7 @@ export default function Account() {
         {name}
       </Title>
       <TimeZonePanel />
+      <DesktopNotificationPanel />
       {!oidc && <PasswordPanel />}
       <SecondFactorPanel />
       <SessionsPanel />

@@ -1,4 +1,4 @@
-import { Button, Center, Loader, Select, Title } from '@mantine/core'
+import { Anchor, Button, Center, Loader, Select, Title } from '@mantine/core'
 import { useInfiniteQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { Link } from 'wouter'
@@ -140,9 +140,9 @@ function MoveRow({ move, onSelect }: { move: Move; onSelect: () => void }) {
         <>
           <MoveTimeline marks={move.marks} />
           <p className={classes.more}>
-            <button type="button" className="link" onClick={onSelect}>
+            <Anchor component="button" type="button" size="sm" onClick={onSelect}>
               {t('moves.ofGroup', { group: move.group })}
-            </button>
+            </Anchor>
           </p>
         </>
       )}

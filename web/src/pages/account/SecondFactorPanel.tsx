@@ -97,6 +97,7 @@ export function SecondFactorPanel() {
       <Modal
         opened={!!(secret || codes)}
         onClose={close}
+        styles={{ title: { fontWeight: 650 } }}
         closeOnClickOutside={false}
         title={t('secondFactor.title')}
         closeButtonProps={{ 'aria-label': t('action.close') }}

@@ -6,7 +6,7 @@ export function AuthorityInput({ value, onChange }: { value: string; onChange: (
   const { t } = useI18n()
   return (
     <details>
-      <summary>{t('notifications.ca')}</summary>
+      <summary className="small">{t('notifications.ca')}</summary>
       <Textarea
         aria-label={t('notifications.ca')}
         description={t('notifications.caHint')}

@@ -108,8 +108,8 @@ export function ContactForm({ initial, mailServer, onClose }: ContactFormProps) 
           />
           <Select
             label={t('notifications.zone')}
-            data={ZONES}
-            value={contact.timeZone}
+            data={[...new Set(['UTC', ...ZONES, contact.timeZone || 'UTC'])]}
+            value={contact.timeZone || 'UTC'}
             onChange={(timeZone) => update({ timeZone: timeZone ?? '' })}
             searchable
           />
@@ -119,7 +119,7 @@ export function ContactForm({ initial, mailServer, onClose }: ContactFormProps) 
         <AuthorityInput value={contact.authority} onChange={(authority) => update({ authority })} />
       )}
       <details open={!!initial.id}>
-        <summary>{t('notifications.moreOptions')}</summary>
+        <summary className="small">{t('notifications.moreOptions')}</summary>
         <div className="stack" style={{ marginTop: 8 }}>
           {channel === 'mail' && nameInput}
           {isForHumans && (

@@ -94,7 +94,8 @@ export function Contacts({ contacts, mailServer }: { contacts: Contact[]; mailSe
             <div className="row wrap">
               <span className="name">{contact.name}</span>
               <span className="quiet">
-                {t(`notifications.${contact.way.case}`)} · {getDestination(contact)}
+                {t(`notifications.${contact.way.case}`)}
+                {getDestination(contact) !== contact.name && ` · ${getDestination(contact)}`}
               </span>
               {contact.off && <Health condition="stopped">{t('notifications.off')}</Health>}
               {contact.trouble && <Health condition="failed">{t('notifications.notDelivered')}</Health>}

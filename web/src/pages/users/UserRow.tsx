@@ -35,7 +35,7 @@ export function UserRow({ user, onInvite, onGrant }: UserRowProps) {
         <div className="row wrap">
           <span className="name">{name}</span>
           {administrator && <span className="quiet">{t('users.administrator')}</span>}
-          {user.secondFactor && <span className="quiet">{t('secondFactor.title')}</span>}
+          {user.secondFactor && <Health condition="well">{t('secondFactor.title')}</Health>}
           {locked && <Health condition="stopped">{t('users.locked')}</Health>}
           {user.invited && !user.seen && <Health condition="alone">{t('users.invited')}</Health>}
           {user.seen && <span className="quiet small">{t('account.seen', { time: time(user.seen) })}</span>}
