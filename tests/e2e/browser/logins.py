@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,6 +12,7 @@ import pytest
 from playwright.sync_api import Browser, Page
 
 from tests.support.oidc import provider
+from tests.support.ports import free_port
 
 PASSWORD = "horse battery"
 
@@ -27,8 +27,7 @@ def issuer() -> Iterator[str]:
 def admin_link(tmp_path: Path, issuer: str) -> Iterator[str]:
     """Start a new manager and yield the setup link of its first administrator."""
     (tmp_path / "sign-on.yaml").write_text(f"openid: {{issuer: '{issuer}', client: hasys, secret: s, title: Plant}}")
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        address = f"127.0.0.1:{listener.getsockname()[1]}"
+    address = f"127.0.0.1:{free_port()}"
     command = [Path(sys.executable).with_name("hasys"), "manager", "run", "--data", tmp_path, "--listen", address]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as manager:
         assert manager.stdout is not None

@@ -48,6 +48,8 @@ for device in null zero full random urandom tty; do cp -a /dev/$device dev/$devi
 [ -z "$shared" ] || cp -a "$shared" dev/sdb
 pivot_root . mnt
 umount -l /mnt
+# systemd needs a shared /run to pass credentials to a service, but sets that up only outside containers.
+mount --make-shared /run
 exec env -i container=lab {PATH} /lib/systemd/systemd --show-status=no
 """
 """PID 1 of a machine.

@@ -46,10 +46,10 @@ def close_tabs(browser: Browser) -> None:
         context.close()
 
 
-def open_tab(browser: Browser, url: str) -> Page:
+def open_tab(browser: Browser, url: str, locale: str = "en-US") -> Page:
     """Open ``url`` without any cookies, and accept the warning about the certificate."""
     context = browser.new_context(
-        ignore_https_errors=True, locale="en-US", viewport={"width": 1440, "height": 900}, reduced_motion="reduce"
+        ignore_https_errors=True, locale=locale, viewport={"width": 1440, "height": 900}, reduced_motion="reduce"
     )
     context.set_default_timeout(UI_TIMEOUT_MS)
     tab = context.new_page()

@@ -35,8 +35,6 @@ def servers(images: Images) -> Iterator[Servers]:
     with lab_or_skip() as lab:
         shared = Servers(lab, images)
         shared.boot("n3")
-        # systemd needs a shared /run to pass credentials to a service, but sets that up only outside containers.
-        shared["n3"].run("mount --make-shared /run")
         shared.create_cluster()
         shared.create_web()
         yield shared

@@ -1,0 +1,199 @@
+"""A new administrator's whole job in the browser, on three fresh Debian machines, in English and in Korean.
+
+The terminal is used only for ``init``, ``join`` and ``manager install``. A MariaDB client judges each step.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from aiosmtpd.controller import Controller
+from playwright.sync_api import Browser, Page, expect
+
+from hasys.lab.shell import in_netns, until
+from tests.e2e.browser import protecting, recovery
+from tests.e2e.browser import servers as server_flows
+from tests.e2e.browser.recovery import button, page_text
+from tests.e2e.manual import browser as ui
+from tests.e2e.manual.servers import ADDRESSES, WAIT_SECONDS, Servers
+from tests.support.manager.notifications.mailbox import Mailbox
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.filterwarnings("ignore:.*deprecated")]
+
+ADDRESS, MAIL_SERVER = "192.0.2.125", "192.0.2.200"
+PASSWORD = "correct horse battery staple"
+DATA_DIRECTORIES = ("/var/lib", "/etc/mysql")
+EXISTING_SERVER = """
+sed -i 's/^bind-address.*/bind-address = 0.0.0.0/' /etc/mysql/mariadb.conf.d/50-server.cnf && systemctl restart mariadb
+mariadb -e "create database shop; create table shop.orders (item varchar(20) primary key);
+  insert into shop.orders values ('existing'); create user app identified by 'secret'; grant all on shop.* to app"
+"""
+DISPLAY_NAMES = {"en": "Customer database", "ko": "고객 DB"}
+
+
+class Client:
+    """A MariaDB client that knows only the virtual IP, and remembers every row that the server has acknowledged."""
+
+    def __init__(self, servers: Servers) -> None:
+        self._servers, self._rows = servers, {"existing"}
+
+    def write_and_verify(self, row: str) -> None:
+        statements = f"insert ignore into orders values ('{row}'); select item from orders"
+        command = f'mariadb -h {ADDRESS} -u app -psecret --connect-timeout=3 -N shop -e "{statements}"'
+        self._rows.add(row)
+        assert set(self._servers.wait_success("app", command).split()) == self._rows
+
+
+@pytest.fixture
+def mailbox(servers: Servers) -> Iterator[Mailbox]:
+    received = Mailbox()
+    server = Controller(received, MAIL_SERVER, 25, server_hostname="mail.example", ready_timeout=30)
+    in_netns(servers.lab.client.netns, server.start)
+    yield received
+    server.stop()
+
+
+@pytest.fixture
+def browser(servers: Servers, tmp_path: Path) -> Iterator[Browser]:
+    with ui.browser_in(f"/run/netns/{servers.lab.client.netns}", {"n2": ADDRESSES["n2"]}, tmp_path) as running:
+        yield running
+        ui.close_tabs(running)
+
+
+def boot_server(servers: Servers, name: str) -> None:
+    servers.boot(name, software=["mariadb-server"], native_directories=DATA_DIRECTORIES)
+
+
+def log_in_by_link(browser: Browser, link: str, language: str, username: str = "") -> Page:
+    tab = ui.open_tab(browser, link, locale=language)
+    if username:
+        tab.get_by_label(page_text(language, "login.name")).fill(username)
+    tab.get_by_label(page_text(language, "login.repeat")).fill(PASSWORD)
+    tab.get_by_label(page_text(language, "login.newPassword"), exact=True).fill(PASSWORD)
+    button(tab, language, "login.enter").click()
+    expect(tab.get_by_text(page_text(language, "layout.live"), exact=True)).to_be_visible()
+    return tab
+
+
+def confirm_password_when_asked(tab: Page, language: str) -> None:
+    prompt = tab.get_by_role("dialog", name=page_text(language, "confirm.title"))
+
+    def answer() -> None:
+        prompt.get_by_label(page_text(language, "login.password"), exact=True).fill(PASSWORD)
+        button(prompt, language, "confirm.confirm").click()
+
+    tab.add_locator_handler(prompt, answer)
+
+
+def open_menu(tab: Page, language: str, key: str) -> None:
+    tab.get_by_role("navigation").get_by_role("link", name=page_text(language, key)).first.click()
+
+
+def add_viewer(tab: Page, language: str, group: str) -> str:
+    """Add the user ``lee`` as a viewer of one group, and return the user's login link."""
+    open_menu(tab, language, "menu.users")
+    button(tab, language, "users.add").click()
+    dialog = tab.get_by_role("dialog")
+    dialog.get_by_label(page_text(language, "login.name")).fill("lee")
+    dialog.locator("button[type=submit]").click()
+    link = tab.get_by_text(re.compile("/enter#")).inner_text()
+    tab.keyboard.press("Escape")
+    expect(dialog).to_have_count(0)
+    button(tab.get_by_role("region", name=page_text(language, "users.accounts")), language, "roles.grant").click()
+    dialog.get_by_label(page_text(language, "roles.selectedGroups")).check()
+    dialog.get_by_label(page_text(language, "roles.groups"), exact=True).click()
+    tab.get_by_role("option", name=group).click()
+    dialog.get_by_role("heading").click()  # This closes the list.
+    button(dialog, language, "roles.grant").click()
+    expect(dialog).to_have_count(0)
+    return link
+
+
+def set_up_mail(tab: Page, language: str) -> None:
+    open_menu(tab, language, "menu.notifications")
+    button(tab, language, "notifications.setUpMail").click()
+    dialog = tab.get_by_role("dialog")
+    dialog.get_by_label(page_text(language, "notifications.recipients")).first.fill("kim@example.com")
+    dialog.get_by_label(page_text(language, "notifications.smtpServer")).fill(f"{MAIL_SERVER}:25")
+    dialog.get_by_role("combobox", name=page_text(language, "notifications.security")).click()
+    tab.get_by_role("option", name=page_text(language, "notifications.security_none")).click()
+    button(dialog, language, "notifications.save").click()
+    expect(dialog).to_have_count(0)
+
+
+@pytest.mark.parametrize("language", ["en", "ko"])
+def test_new_administrator_needs_only_the_browser(
+    servers: Servers, browser: Browser, mailbox: Mailbox, language: str
+) -> None:
+    name, client, rebooted = DISPLAY_NAMES[language], Client(servers), list[str]()
+
+    def finish_step(step: str) -> None:
+        client.write_and_verify(step)
+        if directory := os.environ.get("HASYS_SCREENSHOTS"):
+            tab.screenshot(path=Path(directory, f"{step}-{language}.png"), full_page=True)
+
+    def finish_reboots() -> None:
+        for member in ("n1", "n2", "w"):
+            if not servers[member].machine.on:
+                servers[member].power_off()
+                servers[member].power_on()
+                rebooted.append(member)
+
+    for server in ("n1", "n2"):
+        boot_server(servers, server)
+    servers.boot("app", software=["mariadb-server"], addresses={"app": "192.0.2.50"})
+    servers["n1"].run(EXISTING_SERVER)
+    servers.create_cluster()
+    link = ui.find_link(servers["n2"].run("hasys manager install --start --ceiling admin --yes").output)
+    tab = log_in_by_link(browser, link, language, "kim")
+    confirm_password_when_asked(tab, language)
+
+    group = protecting.protect_service(tab, language, address=ADDRESS, name=name)
+    servers.wait_redundant(group)
+    finish_step("protected")
+
+    viewer = log_in_by_link(browser, add_viewer(tab, language, name), language)
+    viewer.get_by_role("table").get_by_role("link", name=name).click()
+    expect(viewer.get_by_role("heading", level=1, name=name)).to_be_visible()
+    expect(button(viewer, language, "action.switchover")).to_have_count(0)
+    viewer.context.close()
+
+    set_up_mail(tab, language)
+    open_menu(tab, language, "menu.overview")
+    servers["n1"].power_off()
+    mail = until(lambda: [m for m in mailbox.mails if name in m["Subject"]], WAIT_SECONDS, "the mail of the failover")[
+        0
+    ]
+    print(mail["Subject"], mail.get_body().get_content(), sep="\n")
+    assert bool(re.search("[가-힣]", mail["Subject"].replace(name, ""))) == (language == "ko")
+    assert "n1" in mail.get_body().get_content()
+    finish_step("failover")
+    servers["n1"].power_on()
+    servers.wait_redundant(group)
+
+    server_flows.patch_all_servers(tab, language, "touch /root/patched", "Always", meanwhile=finish_reboots)
+    assert sorted(rebooted) == ["n1", "n2", "w"]
+    for server in ("n1", "n2"):
+        servers[server].run("test -f /root/patched")
+    servers.wait_redundant(group)
+    finish_step("patched")
+
+    open_menu(tab, language, "menu.overview")
+    tab.get_by_role("table").get_by_role("link", name=name).click()
+    for member in ("w", "n1"):
+        servers[member].power_off()
+    recovery.rescue_group(tab, language, group, "n2", password=PASSWORD)
+    finish_step("rescued")
+
+    servers["w"].power_on()
+    boot_server(servers, "n3")
+    servers.wait_success("n2", "hasys member list")
+    server_flows.replace_server(tab, language, "n1", "n3", [ADDRESSES["n3"]], servers["n3"].run)
+    servers.wait_redundant(group, "n2")
+    finish_step("replaced")
+    servers["n2"].power_off()
+    client.write_and_verify("on-the-new-server")
