@@ -193,7 +193,7 @@ def _entry_json(entry: QuarantineEntry) -> dict[str, Any]:
     return {
         "id": entry.id, "time": _format_unix_time(entry.created), "state": state, "bytes": size, "kind": origin.kind,
         "group": origin.group, "resource": origin.resource, "path": origin.path, "reason": origin.reason,
-        "location": str(entry.location),
+        "localizedReason": translate(origin.reason), "location": str(entry.location),
     }  # fmt: skip
 
 

@@ -10,7 +10,7 @@ from playwright.sync_api import Locator, Page, expect
 
 from tests import ROOT
 
-TASK_TIMEOUT_MS = 120_000
+TASK_TIMEOUT_MS = 90_000
 Approve = Callable[[str], object]
 """A function that runs ``hasys approve`` with the given code on a node."""
 

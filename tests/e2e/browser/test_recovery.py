@@ -140,6 +140,22 @@ def test_group_is_rescued_after_the_manager_restarted_during_the_outage(
         assert "kim" in cluster.hasys("events", "shop", "--reason", "OathSworn")
 
 
+def test_group_is_rescued_after_the_surviving_node_rebooted(start_user: StartUser) -> None:
+    with directory_workload() as shop:
+        cluster, active = shop.cluster, shop.wait_in_sync()
+        user, survivor = start_user(cluster, "admin", "en"), OTHER[active]
+        user.manager.machine.kill("manager")
+        for member in ("w", active, survivor):
+            cluster.lab.power_off(member)
+        cluster.lab.power_on(survivor)
+        user.manager.restart()
+        before = len(shop.acknowledged())
+
+        user.log_in("/clusters/demo")
+        rescue_group(user.page, "en", "shop", survivor, password=PASSWORD)
+        until(lambda: len(shop.acknowledged()) > before + 100, 30, "the client to be served again")
+
+
 @proves("F4")
 @RIGHTS
 def test_forced_failover_needs_consent_to_the_loss_and_the_lost_files_can_be_downloaded(
@@ -182,6 +198,7 @@ def test_forced_failover_needs_consent_to_the_loss_and_the_lost_files_can_be_dow
         button(user.row(user.text("quarantine.of", node=active)), language, "quarantine.list").click()
         entry = page.get_by_role("listitem").filter(has=button(page, language, "quarantine.download")).first
         user.wait_for_query(entry, stale)
+        assert ("resync" in entry.inner_text()) == (language == "en")
         entry_id = str(entry.get_attribute("aria-label"))
         button(entry, language, "quarantine.download").click()
         save = page.get_by_role("button", name=re.compile(r"\.tar\.gz"))

@@ -23,7 +23,7 @@ interface Entry {
   group: string
   resource: string
   path: string
-  reason: string
+  localizedReason: string
 }
 
 interface NodeProps {
@@ -103,7 +103,7 @@ function EntryRow({ cluster, node, entry, onDeleted }: NodeProps & { entry: Entr
             ' · ',
           )}
         </span>
-        <p className="small">{entry.reason}</p>
+        <p className="small">{entry.localizedReason}</p>
         {entry.state !== 'Complete' && <p className="warn small">{t(`quarantine.state${entry.state}`)}</p>}
       </div>
       <div className="row wrap">
