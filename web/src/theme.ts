@@ -3,7 +3,8 @@ import i18next from 'i18next'
 
 export const theme = createTheme({
   fontFamily: "'Pretendard Variable', system-ui, sans-serif",
-  fontFamilyMonospace: 'ui-monospace, Menlo, Consolas, monospace',
+  // The last font supplies Korean on a computer that has no Korean font.
+  fontFamilyMonospace: "ui-monospace, Menlo, Consolas, monospace, 'Pretendard Variable'",
   primaryColor: 'sea',
   primaryShade: { light: 8, dark: 7 },
   colors: {
