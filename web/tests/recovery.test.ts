@@ -12,6 +12,7 @@ import {
   getRebuildNodes,
   getRecordedReplicaState,
   getSiteAction,
+  mayBeStandAlone,
   needsPowerOffStatement,
 } from '../src/state/recovery'
 
@@ -83,4 +84,12 @@ test('a site takes over only when no node of the primary site responds', () => {
 test('an early takeover needs the statement that the other site is off', () => {
   expect(needsPowerOffStatement(makeCluster({ silent: { seconds: 599n } }))).toBe(true)
   expect(needsPowerOffStatement(makeCluster({ silent: { seconds: 600n } }))).toBe(false)
+})
+
+test('a connected DRBD volume needs no reconnection', () => {
+  const check = (state: string) => {
+    const node = create(NodeViewSchema, { figures: { volumes: { uid: { peers: [{ state }] } } } })
+    return mayBeStandAlone({ nodes: new Map([['n1', node]]) }, { ...web, nodes: { n1: 'Active' } })
+  }
+  expect([check('Connected'), check('StandAlone')]).toEqual([false, true])
 })

@@ -13,6 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Locator, Page, expect
 
 from hasys.lab import database
+from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from hasys.lab.shell import until
 from tests.e2e.browser.conftest import UI_TIMEOUT_MS
 from tests.e2e.browser.navigation import visit
@@ -29,7 +30,7 @@ from tests.e2e.browser.recovery import (
 from tests.proofs import proves
 from tests.support.databases.restore import backed_up_database
 from tests.support.lab import manager as lab_manager
-from tests.support.lab.environment import PORT, VIP, lab_or_skip
+from tests.support.lab.environment import PORT, VIP, WEB_SERVER, lab_or_skip
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
 from tests.support.lab.replicated_directory import directory_workload
@@ -84,6 +85,21 @@ class User:
         else:
             button(dialog, self.language, key).click()
         return finish_task(self.page, self.language, PASSWORD, self.approver(node))
+
+    def open_action(self, key: str) -> Locator:
+        """Choose an action from the group's menu, and return its dialog."""
+        button(self.page.get_by_role("main"), self.language, "action.more").click()
+        self.page.get_by_role("menuitem", name=self.text(key)).click()
+        return self.page.get_by_role("dialog").first
+
+    def run_action(self, dialog: Locator, key: str, word: str, *, node: str) -> None:
+        """Confirm an action, which is an operation under the ceiling ``admin`` and otherwise a task."""
+        if self.ceiling != "admin":
+            self.run(dialog, key, word, node=node)
+            return
+        confirm(dialog, self.language, word, key)
+        self.wait_for_query(dialog.get_by_text(self.text("action.done"), exact=True), node)
+        button(dialog, self.language, "action.close").last.click()
 
     def wait_for_query(self, result: Locator, node: str) -> None:
         authorize(self.page, self.language, result, PASSWORD, self.approver(node))
@@ -176,21 +192,15 @@ def test_forced_failover_needs_consent_to_the_loss_and_the_lost_files_can_be_dow
         )
 
         user.log_in("/clusters/demo/groups/shop")
-        button(page.get_by_role("main"), language, "action.more").click()
-        page.get_by_role("menuitem", name=user.text("action.force"), exact=True).click()
-        dialog = page.get_by_role("dialog").first
+        dialog = user.open_action("action.force")
         expect(dialog).to_contain_text(user.text("action.needsConsent"))
         expect(dialog).not_to_contain_text("--accept-loss")
         dialog.get_by_label(user.text("action.type", word="shop")).fill("shop")
         expect(button(dialog, language, "action.force")).to_be_disabled()
+        dialog.get_by_label(user.text("action.type", word="shop")).clear()
         dialog.get_by_label(user.text("action.acceptLoss", node=stale)).check()
         before = len(shop.acknowledged())
-        if ceiling == "admin":
-            button(dialog, language, "action.force").click()
-            user.wait_for_query(dialog.get_by_text(user.text("action.done"), exact=True), stale)
-            page.keyboard.press("Escape")
-        else:
-            user.run(dialog, "action.force", node=stale)
+        user.run_action(dialog, "action.force", "shop", node=stale)
         until(lambda: len(shop.acknowledged()) > before + 100, 30, "the client to be served again")
 
         cluster.lab.power_on(active)
@@ -214,6 +224,33 @@ def test_forced_failover_needs_consent_to_the_loss_and_the_lost_files_can_be_dow
         user.run(user.open("data", "repair.rebuild"), "repair.rebuild", active, node=stale)
         assert shop.wait_in_sync() == stale
         user.run(user.open("data", "repair.verify"), "repair.verify", node=stale)
+
+
+@proves("F4")
+@RIGHTS
+def test_partition_is_resolved_and_a_lost_node_is_confirmed_as_off(
+    start_user: StartUser, ceiling: str, language: str
+) -> None:
+    with lab_or_skip() as lab:
+        cluster = Cluster(lab)
+        cluster.start()
+        cluster.wait_ready()
+        cluster.apply(group_manifest("web") + address_manifest(f"{VIP}/24") + application_manifest(WEB_SERVER))
+        first = cluster.wait_redundant("web")
+        user, second = start_user(cluster, ceiling, language), OTHER[first]
+        user.log_in("/clusters/demo/groups/web")
+        lab.partition([first], [second, "w"], networks=[1])
+        user.run_action(user.open_action("action.resolve"), "action.resolve", "web", node=second)
+        assert cluster.wait_redundant("web") == second
+        user.run_action(user.open_action("action.stepDown"), "action.stepDown", "web", node=second)
+        assert cluster.wait_redundant("web") == first
+
+        lab.heal()
+        cluster.hasys("pause", "web")
+        lab.power_off(first)
+        user.run_action(user.open_action("action.confirm"), "action.confirm", first, node=second)
+        user.run_action(user.open_action("action.force"), "action.force", "web", node=second)
+        lab.http_probe(VIP, PORT).wait_answer(30)
 
 
 @pytest.mark.skipif(not database.version(), reason="needs Debian's PostgreSQL")

@@ -18,6 +18,7 @@ import { GroupPicture } from '../components/picture/GroupPicture'
 import { QuorumAlert } from '../components/QuorumAlert'
 import { RecentOperations } from '../components/RecentOperations'
 import { ResourceFlow } from '../components/ResourceFlow'
+import { RepairButtons } from '../components/recovery/RepairButtons'
 import { RepairPanel } from '../components/recovery/RepairPanel'
 import { ScheduledOperations } from '../components/ScheduledOperations'
 import { SilenceIndicator } from '../components/SilenceIndicator'
@@ -100,7 +101,16 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       <QuorumAlert cluster={cluster} />
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
       <StatusSummary details={details} view={view} unreachable={unreachable} />
-      <GroupPicture cluster={cluster} details={details} view={view} stored={stored} />
+      <GroupPicture
+        cluster={cluster}
+        details={details}
+        view={view}
+        stored={stored}
+        renderRepair={(name, node) => {
+          const resource = view.resources.find((own) => own.name === name)
+          return resource && <RepairButtons {...{ cluster, view, resource, node }} />
+        }}
+      />
       {view.seats.length > 0 && (
         <Panel title={t('group.shares')} flush>
           <FarmInstances instances={view.seats} />

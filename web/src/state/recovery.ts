@@ -96,6 +96,14 @@ export function getRebuildNodes(cluster: Members, view: GroupView, resource: Res
   return replicas.map(({ node }) => node).filter((node) => node !== view.active && responding.includes(node))
 }
 
+/** Return whether DRBD may have given up a connection on a node of the group. An older node reports no state. */
+export function mayBeStandAlone(cluster: Members, view: GroupView): boolean {
+  return Object.keys(view.nodes).some((node) => {
+    const volumes = Object.values(cluster.nodes.get(node)?.figures?.volumes ?? {})
+    return !volumes.length || volumes.some(({ peers }) => peers.some(({ state }) => state === 'StandAlone'))
+  })
+}
+
 export type SiteAction = 'move' | 'takeover' | 'yield'
 
 /** Return the action that fits a site now, if any. */

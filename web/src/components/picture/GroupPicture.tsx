@@ -25,7 +25,11 @@ import { StatusBadge, StatusNote } from './StatusBadge'
 const MIN_COLUMN_WIDTH = 215
 const TIEBREAKER_ICONS = { witness: IconEye, voter: IconServer2, arbiter: IconDatabase, router: IconRouter }
 
+/** Renders the actions that repair the broken link of a resource to a node. */
+type RenderRepair = (resource: string, node: string) => ReactNode
+
 interface GroupPictureProps {
+  renderRepair?: RenderRepair
   cluster: Cluster
   details: GroupNews
   view: GroupView
@@ -34,7 +38,14 @@ interface GroupPictureProps {
   compact?: boolean
 }
 
-export function GroupPicture({ cluster, details, view, stored, compact = false }: GroupPictureProps) {
+export function GroupPicture({
+  cluster,
+  details,
+  view,
+  stored,
+  compact = false,
+  renderRepair,
+}: GroupPictureProps) {
   const { t } = useI18n()
   const [frame, width] = useWidth()
   const current = useIsStale() ? { ...cluster, lastSeen: 0 } : cluster
@@ -57,7 +68,11 @@ export function GroupPicture({ cluster, details, view, stored, compact = false }
           )}
           <Gateways site={site} />
           {toRows(site.servers, columns).map((servers) => (
-            <ServerRow key={servers[0]?.name} cluster={cluster.id} {...{ site, servers, storage, compact }} />
+            <ServerRow
+              key={servers[0]?.name}
+              cluster={cluster.id}
+              {...{ site, servers, storage, compact, renderRepair }}
+            />
           ))}
           {index === 0 && <Tiebreakers cluster={cluster.id} tiebreakers={tiebreakers} />}
         </div>
@@ -87,6 +102,7 @@ function toRows<T>(items: readonly T[], length: number): T[][] {
 }
 
 interface ServerRowProps {
+  renderRepair?: RenderRepair
   cluster: string
   site: PictureSite
   servers: readonly Server[]
@@ -95,7 +111,7 @@ interface ServerRowProps {
 }
 
 /** Lay out servers in one grid. Each network and each disk takes two of its rows. */
-function ServerRow({ cluster, site, servers, storage, compact }: ServerRowProps) {
+function ServerRow({ cluster, site, servers, storage, compact, renderRepair }: ServerRowProps) {
   const top = 2 * site.publicNetworks.length + 1
   const bottom = top + 1 + 2 * storage.length
   return (
@@ -113,7 +129,11 @@ function ServerRow({ cluster, site, servers, storage, compact }: ServerRowProps)
           <ServerSummary cluster={cluster} server={server} compact={compact} />
           {storage.map((disk) => (
             <Fragment key={disk.name}>
-              <ReplicationLink storage={disk} node={server.name} />
+              <ReplicationLink
+                storage={disk}
+                node={server.name}
+                repair={renderRepair?.(disk.name, server.name)}
+              />
               {disk.shared ? <div /> : <ReplicaDisk storage={disk} node={server.name} />}
             </Fragment>
           ))}

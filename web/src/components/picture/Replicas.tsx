@@ -1,6 +1,7 @@
 import IconDatabase from '@tabler/icons-react/icons/IconDatabase'
 import IconDisc from '@tabler/icons-react/icons/IconDisc'
 import IconFolder from '@tabler/icons-react/icons/IconFolder'
+import type { ReactNode } from 'react'
 import { useI18n } from '../../i18n/format'
 import type { Status } from '../../state/connectivity'
 import { getLinkSegments, type Progress, type Storage } from '../../state/storage'
@@ -15,7 +16,7 @@ interface ReplicaProps {
 const findReplica = ({ storage, node }: ReplicaProps) => storage.replicas.find((own) => own.node === node)
 
 /** Draw one node's part of the line that leads from the primary's disk to the disks of the other nodes. */
-export function ReplicationLink({ storage, node }: ReplicaProps) {
+export function ReplicationLink({ storage, node, repair }: ReplicaProps & { repair?: ReactNode }) {
   const { t } = useI18n()
   const replica = findReplica({ storage, node })
   const { before, after, own } = getLinkSegments(storage, node)
@@ -37,6 +38,7 @@ export function ReplicationLink({ storage, node }: ReplicaProps) {
           <StatusBadge status={status} />
           {replica?.progress && <Measurements progress={replica.progress} />}
           <StatusNote status={status} />
+          {(status.condition === 'failed' || replica?.disk.condition === 'failed') && repair}
         </fieldset>
       )}
       {own && <i className={classes.drop} data-health={own} data-arrow={replica?.link ? true : undefined} />}

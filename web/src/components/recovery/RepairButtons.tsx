@@ -3,7 +3,13 @@ import { useState } from 'react'
 import type { GroupView, ResourceView } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
 import { usePermissions } from '../../state/permissions'
-import { chooseCommandNode, getRebuildNodes, getReplicas, getRespondingNodes } from '../../state/recovery'
+import {
+  chooseCommandNode,
+  getRebuildNodes,
+  getReplicas,
+  getRespondingNodes,
+  mayBeStandAlone,
+} from '../../state/recovery'
 import { type Cluster, isUnreachable } from '../../state/snapshot'
 import { NodeChoice, TaskButton, useNodeChoice } from './TaskButton'
 
@@ -22,7 +28,7 @@ export function RepairButtons({ node, ...props }: ResourceProps & { node?: strin
   const { operate } = usePermissions(cluster.id, view.name)
   if (!operate || !cluster.view?.quorum || isUnreachable(cluster)) return null
   if (resource.kind !== 'ReplicatedVolume') return <RebuildButton {...props} only={node} />
-  if (!areAllNodesResponding(props)) return null
+  if (!areAllNodesResponding(props) || !mayBeStandAlone(cluster, view)) return null
   return (
     <>
       <ReconnectButton {...props} />
