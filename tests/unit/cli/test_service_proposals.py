@@ -23,7 +23,7 @@ def test_fixes_create_the_user_before_the_package_can_choose_another_id() -> Non
     sent = dataclass_json.encode(check_prerequisites(needed, NoPackages(), has_unit=False))
     obstacles = [concat("n2", ": ", line) for line in dataclass_json.decode(Findings, sent).obstacles]
     add_user, install = find_fixes([*obstacles, "n2: run: anything"])["n2"]
-    assert (add_user.split()[:4], install) == (["useradd", "--system", "--uid", "58123"], "apt install -y shop")
+    assert (add_user.split()[:4], install) == (["useradd", "--system", "--uid", "58123"], "apt install shop -y")
 
 
 def test_approval_shows_the_changed_lines_only_if_the_base_is_enforced() -> None:

@@ -81,7 +81,7 @@ def find_fixes(obstacles: Iterable[str]) -> dict[str, list[str]]:
             if isinstance(text, CodedText) and text.code in _FIXABLE_OBSTACLES:
                 command = str(text.arguments["command"])
                 if text.code == "protect.packages_missing":
-                    command = command.replace(" install ", " install -y ", 1)
+                    command += " -y"
                 fixes.setdefault(obstacle.partition(":")[0], []).append(command)
     return fixes
 
