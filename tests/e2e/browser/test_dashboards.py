@@ -35,6 +35,8 @@ def test_side_by_side_view_shows_selected_groups_and_can_be_shared_by_link(page:
     colleague.goto(page.url + "&wall=1")  # Wall mode, for an unattended screen.
     for group in ("report", "web"):
         expect(colleague.get_by_role("link", name=group, exact=True)).to_be_visible()
+    lowest = colleague.get_by_role("listitem").filter(has=colleague.get_by_role("figure")).last
+    assert lowest.evaluate("element => element.getBoundingClientRect().bottom / innerHeight") > 0.9
     expect(colleague.get_by_role("navigation")).to_have_count(0)
 
 

@@ -138,7 +138,7 @@ function PictureTile({ row, fit }: { row: GroupRow; fit: boolean }) {
   const cluster = useCluster(row.cluster.id)
   const content = cluster && (
     <div className={classes.content}>
-      <TileHeader row={row} />
+      <TileHeader row={row} withCluster />
       <Outlook row={row} />
       <StoredPicture cluster={cluster} row={row} />
       <LastEvent row={row} />
@@ -207,13 +207,14 @@ function Tile({ row }: { row: GroupRow }) {
   )
 }
 
-function TileHeader({ row }: { row: GroupRow }) {
+function TileHeader({ row, withCluster }: { row: GroupRow; withCluster?: boolean }) {
   const { t } = useI18n()
   return (
     <div className="row apart">
       <Link href={groupPath(row.cluster.id, row.name)} className={`name one-line ${classes.name}`}>
         {row.displayName}
       </Link>
+      {withCluster && <span className={`quiet one-line ${classes.cluster}`}>{row.cluster.name}</span>}
       <span className={classes.word}>
         <HealthIcon condition={row.condition} size={20} />
         {t(`condition.${row.condition}`)}
