@@ -221,6 +221,8 @@ class ClusterState:
             update.labels.update(stored.group.metadata.labels)
             set_prose(update, cause=get_prose(stored.group.status.assignment, "cause"))
             update.version = stored.group.status.resources_version
+            if not view.nodes:
+                update.nodes.extend(node.name for node in stored.group.spec.nodes)
         if (since := self._serving_changed_at(view, stored)) is not None:
             update.since.FromMicroseconds(since)
         replication: dict[str, str] = {}

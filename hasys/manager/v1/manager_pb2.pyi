@@ -2160,6 +2160,7 @@ class GroupNews(_message.Message):
     LAST_FAILOVER_FIELD_NUMBER: _builtins.int
     SINCE_FIELD_NUMBER: _builtins.int
     INTERFACES_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     cause: _builtins.str
     """Why the group is on its current node."""
@@ -2193,6 +2194,10 @@ class GroupNews(_message.Message):
     def interfaces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The interfaces of the virtual IPs: "eth0" if it applies to every node, otherwise "n1/eth0"."""
 
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The group's nodes. Set only if `view.nodes` is empty, as it is without a quorum."""
+
     def __init__(
         self,
         *,
@@ -2206,11 +2211,12 @@ class GroupNews(_message.Message):
         last_failover: Global___Failover | None = ...,
         since: _timestamp_pb2.Timestamp | None = ...,
         interfaces: _abc.Iterable[_builtins.str] | None = ...,
+        nodes: _abc.Iterable[_builtins.str] | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "last_failover", b"last_failover", "since", b"since", "view", b"view"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "addresses", b"addresses", "cause", b"cause", "codes", b"codes", "interfaces", b"interfaces", "labels", b"labels", "last_failover", b"last_failover", "replication", b"replication", "since", b"since", "version", b"version", "view", b"view"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "addresses", b"addresses", "cause", b"cause", "codes", b"codes", "interfaces", b"interfaces", "labels", b"labels", "last_failover", b"last_failover", "nodes", b"nodes", "replication", b"replication", "since", b"since", "version", b"version", "view", b"view"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -116,3 +116,11 @@ def test_group_lists_the_interfaces_of_its_virtual_ips(spec: objects.VirtualIPSp
     _add_objects(cluster_state, objects.Object(virtual_ip=address))
     cluster_state.apply_status(status)
     assert cluster_state.groups()[0].interfaces == interfaces
+
+
+def test_nodes_of_a_group_come_from_its_spec_only_if_the_status_lacks_them() -> None:
+    spec, cluster_state = objects.GroupSpec(nodes=[objects.GroupNode(name="n2")]), ClusterState()
+    _add_objects(cluster_state, objects.Object(group=objects.Group(metadata=objects.Metadata(name="web"), spec=spec)))
+    for roles, expected in (({"n2": "Active"}, []), ({}, ["n2"])):
+        cluster_state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web", nodes=roles)]))
+        assert cluster_state.groups()[0].nodes == expected

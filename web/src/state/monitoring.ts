@@ -26,7 +26,7 @@ export function getServerRows(snapshot: Snapshot, stale: boolean): ServerRow[] {
     const received = snapshot.clusters.get(group.cluster.id)
     if (!received) return []
     const cluster = stale ? { ...received, lastSeen: 0 } : received
-    return getGroupNodes(cluster, group.view).map((name) => {
+    return getGroupNodes(cluster, group.details).map((name) => {
       const server = getServer(cluster, group.details, group.view, name)
       const rates = server.publicCables.flatMap((cable) => cable.traffic ?? [])
       const sum = (direction: 'received' | 'sent') =>

@@ -70,7 +70,7 @@ export function getPicture(
   stored: GroupObjects | undefined,
   now: number,
 ): Picture {
-  const servers = getGroupNodes(cluster, view, stored).map((name) => getServer(cluster, group, view, name))
+  const servers = getGroupNodes(cluster, group).map((name) => getServer(cluster, group, view, name))
   const getSiteName = (server: Server) => cluster.nodes.get(server.name)?.site ?? ''
   const home = cluster.view?.home ?? ''
   const sites = [...new Set([home, ...servers.map(getSiteName).sort()])].flatMap((name) => {
@@ -85,14 +85,12 @@ export function getPicture(
   }
 }
 
-/** Return the names of a group's nodes. Without a quorum, the status does not say which nodes those are. */
-export function getGroupNodes(cluster: Cluster, view: GroupView, stored?: GroupObjects): string[] {
-  const candidates = [
-    () => Object.keys(view.nodes),
-    () => stored?.group?.spec?.nodes.map((node) => node.name) ?? [],
-    () => [...cluster.nodes.values()].filter((node) => node.role !== 'Witness').map((node) => node.name),
-  ]
-  const names = candidates.find((list) => list().length)?.() ?? []
+/** Return the names of a group's nodes. If the manager has never seen the group's spec, any node may be one. */
+export function getGroupNodes(cluster: Cluster, group: GroupNews): string[] {
+  const known = [...Object.keys(group.view?.nodes ?? {}), ...group.nodes]
+  const names = known.length
+    ? known
+    : [...cluster.nodes.values()].filter((node) => node.role !== 'Witness').map((node) => node.name)
   return names.sort((a, b) => a.localeCompare(b, 'en', { numeric: true }))
 }
 
