@@ -263,6 +263,17 @@ describe('replication', () => {
     )
   })
 
+  test('a PostgreSQL standby that cannot reconnect is a fault of the link', () => {
+    const replicas = [
+      { node: 'n1', state: 'Primary' },
+      { node: 'n2', state: 'Starting', message: 'timed out', lag: {} },
+    ]
+    const resources = [{ kind: 'PostgreSQL', name: 'db', database: { primary: 'n1', replicas } }]
+    const replica = getReplica(build(trio(), { resources }))
+    expect(replica?.link).toMatchObject({ condition: 'degraded', note: 'timed out' })
+    expect(replica?.progress).toBeUndefined()
+  })
+
   function drbd(primaryPeer: object, secondary?: object) {
     const figures = (volume?: object) => ({
       volumes: volume ? { u: { disk: 'UpToDate', size: 100n, ...volume } } : {},

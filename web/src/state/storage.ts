@@ -169,7 +169,7 @@ function describeDatabase({ resource, nodes }: Context): Description {
           : isNeeded
             ? status('degraded', 'outOfSync')
             : status('well', 'following')
-        if (message) return { node, disk: { ...disk, note: message }, link: status('degraded', 'impaired') }
+        if (message) return { node, disk, link: status('degraded', 'impaired', message) }
         const link = isSynchronous ? SYNCHRONOUS : lag ? status('well', 'asynchronous') : UNKNOWN
         const lagTime = lag?.time?.seconds ? durationMs(lag.time) : undefined
         return { node, disk, link, progress: lag && { lagBytes: Number(lag.flushBytes), lagTime } }
@@ -177,7 +177,11 @@ function describeDatabase({ resource, nodes }: Context): Description {
       case 'Copying':
       case 'Rewinding':
         return { node, disk: status('degraded', 'outOfSync', message), link: getResyncStatus() }
-      case 'Starting':
+      case 'Starting': {
+        // A standby that has lost its connection stays in this state, and its message gives the reason.
+        const link = message ? status('degraded', 'notReplicating', message) : NOT_REPLICATING
+        return { node, disk: status('moving', 'starting', node === database.primary ? message : ''), link }
+      }
       case 'Promoting':
         return { node, disk: status('moving', 'starting', message), link: NOT_REPLICATING }
       case 'Stopped':
