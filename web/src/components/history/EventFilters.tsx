@@ -1,4 +1,4 @@
-import { Select, TextInput } from '@mantine/core'
+import { Select, SimpleGrid, TextInput } from '@mantine/core'
 import { useEffect, useState } from 'react'
 import { useI18n } from '../../i18n/format'
 import { getSeverityFilter, parseRange, SEVERITY_FILTERS, setSeverityFilter } from '../../state/eventHistory'
@@ -28,7 +28,7 @@ export function EventFilters({ query, range, onSearch, onRange }: EventFiltersPr
     )
   }
   return (
-    <div className="row wrap">
+    <SimpleGrid cols={{ base: 2, sm: 3 }} spacing="xs" w={{ base: '100%', sm: 600 }}>
       {(['from', 'until'] as const).map((field) => (
         <TimeInput
           key={field}
@@ -48,7 +48,7 @@ export function EventFilters({ query, range, onSearch, onRange }: EventFiltersPr
         onChange={(value) => value && onSearch(setSeverityFilter(query, value))}
         allowDeselect={false}
       />
-    </div>
+    </SimpleGrid>
   )
 }
 

@@ -69,6 +69,7 @@ export function MovesExport({ cluster, group, onError }: MovesExportProps) {
       <Menu.Target>
         <Button
           variant="default"
+          flex="none"
           leftSection={<IconDownload size={16} aria-hidden />}
           loading={download.isPending}
         >
