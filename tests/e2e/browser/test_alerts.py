@@ -8,6 +8,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
+from tests.e2e.browser.accessibility import AXE_SCRIPT
 from tests.support.lab.instrumented import Cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -35,6 +36,8 @@ def test_group_that_is_down_is_reported_until_it_is_stopped(page: Page, cluster:
         expect(page).to_have_title("mail is down · hasys")
         expect(icon).to_have_attribute("href", re.compile("^data:image/svg"))
         assert page.evaluate("tones") == 0
+        page.evaluate(AXE_SCRIPT.read_text("utf-8"))
+        assert banner.evaluate("banner => axe.run(banner)")["violations"] == []
 
         page.get_by_role("button", name="Turn on the alarm sound").click()
         expect(mute).to_be_visible()

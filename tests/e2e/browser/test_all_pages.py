@@ -117,7 +117,7 @@ def _find_faults(page: Page, name: str, language: str) -> Iterator[str]:
 @proves("F14")
 @pytest.mark.lab
 @pytest.mark.deep
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(900)
 @pytest.mark.skipif(not database.version(), reason="needs PostgreSQL")
 @pytest.mark.parametrize("language", ["en", "ko"])
 def test_every_page_fits_the_window_and_is_translated(

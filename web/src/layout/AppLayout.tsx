@@ -47,15 +47,13 @@ export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
   }, [path])
   if (wall)
     return (
-      <main id="content">
+      <main id="content" data-stale={stale || undefined}>
         <Banners managerUpgraded={managerUpgraded} />
-        <div className={stale ? 'stale' : undefined}>
-          <ErrorBoundary path={path}>
-            <Suspense fallback={<PageLoader />}>
-              <PageRoutes />
-            </Suspense>
-          </ErrorBoundary>
-        </div>
+        <ErrorBoundary path={path}>
+          <Suspense fallback={<PageLoader />}>
+            <PageRoutes />
+          </Suspense>
+        </ErrorBoundary>
       </main>
     )
   return (

@@ -155,7 +155,7 @@ function MachinePanel({ node }: { node: NodeView }) {
       <PropertyList
         items={[
           [t('nodes.role'), translateLabel(node.role)],
-          [t('node.model'), host?.model],
+          [t('node.model'), host?.model.replace(/^unknown$/, t('overview.unknown'))],
           [t('node.system'), [host?.os, host?.kernel].filter(Boolean).join(', ')],
           [t('node.processor'), host?.processor && `${host.processors} × ${host.processor}`],
           [t('common.memory'), host?.memory ? bytes(Number(host.memory)) : ''],

@@ -80,7 +80,7 @@ export default function Overview() {
           selected={state}
           onSelect={setState}
         />
-        <div className="row wrap">
+        <div className="row wrap" style={{ flexGrow: 1, justifyContent: 'flex-end' }}>
           <BusinessGroupSelect rows={allRows} selected={businessGroup} onSelect={setBusinessGroup} />
           <SearchInput query={query} onChange={setQuery} />
         </div>
