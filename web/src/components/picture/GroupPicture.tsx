@@ -124,6 +124,7 @@ function ServerRow({ cluster, site, servers, storage, compact, renderRepair }: S
           style={{ gridColumn: column + 1, gridRow: `${top} / ${bottom}` }}
           data-health={server.status.condition}
           data-active={server.role === 'Active' || undefined}
+          role={compact ? 'group' : undefined} // Landmarks must be unique, and a wallboard repeats the names.
           aria-label={server.name}
         >
           <ServerSummary cluster={cluster} server={server} compact={compact} />
