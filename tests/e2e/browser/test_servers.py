@@ -193,6 +193,7 @@ def test_first_server_is_replaced_and_another_is_added_and_removed(site: Site, t
 @proves("F16")
 @pytest.mark.parametrize("site", [{"has_witness": False}], indirect=True)
 def test_two_nodes_change_their_policy_and_replace_the_lost_peer(site: Site, tab: Page) -> None:
+    site.hasys("apply", "-f", "-", feed=workload.manifest(bothMayWrite=True))
     site.wait_ready_for_patching()
     tab.goto(tab.url.rstrip("/") + "/clusters/shop")
     click(tab, "en", "policy.change")
