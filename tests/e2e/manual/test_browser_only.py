@@ -24,7 +24,7 @@ from tests.support.manager.notifications.mailbox import Mailbox
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.filterwarnings("ignore:.*deprecated")]
 
-ADDRESS, MAIL_SERVER = "192.0.2.125", "192.0.2.200"
+ADDRESS, MANAGER_ADDRESS, MAIL_SERVER = "192.0.2.125", "192.0.2.126", "192.0.2.200"
 PASSWORD = "correct horse battery staple"
 DATA_DIRECTORIES = ("/var/lib", "/etc/mysql")
 EXISTING_SERVER = """
@@ -125,16 +125,43 @@ def set_up_mail(tab: Page, language: str) -> None:
     expect(dialog).to_have_count(0)
 
 
-@pytest.mark.parametrize("language", ["en", "ko"])
+def protect_manager(tab: Page, language: str) -> None:
+    open_menu(tab, language, "menu.clusters")
+    button(tab, language, "managerProtection.protect").click()
+    tab.get_by_label(page_text(language, "managerProtection.virtualIp")).fill(MANAGER_ADDRESS)
+    button(tab.get_by_role("dialog"), language, "managerProtection.protect").click()
+
+
+def log_in_at(servers: Servers, tab: Page, language: str, address: str) -> None:
+    """Wait until this address serves the manager itself, and not a redirect. Then log in there."""
+    url = f"https://{address}:7443/"
+    servers.wait_success("app", f"curl -sk -m 3 -o /dev/null -w '%{{http_code}}' {url} | grep 200")
+    tab.context.clear_cookies()
+    tab.goto(url)
+    tab.get_by_label(page_text(language, "login.name")).fill("kim")
+    tab.get_by_label(page_text(language, "login.password"), exact=True).fill(PASSWORD)
+    tab.keyboard.press("Enter")
+    expect(tab.get_by_role("navigation")).to_be_visible()
+
+
+@pytest.mark.parametrize(
+    ("language", "is_manager_protected"),
+    [("en", False), ("ko", False), ("ko", True)],
+    ids=["en", "ko", "protected-manager"],
+)
 def test_new_administrator_needs_only_the_browser(
-    servers: Servers, browser: Browser, mailbox: Mailbox, language: str
+    servers: Servers, browser: Browser, mailbox: Mailbox, language: str, is_manager_protected: bool
 ) -> None:
     name, client, rebooted = DISPLAY_NAMES[language], Client(servers), list[str]()
 
     def finish_step(step: str) -> None:
         client.write_and_verify(step)
         if directory := os.environ.get("HASYS_SCREENSHOTS"):
-            tab.screenshot(path=Path(directory, f"{step}-{language}.png"), full_page=True)
+            tab.screenshot(path=Path(directory, f"{step}-{language}-{is_manager_protected}.png"), full_page=True)
+
+    def wait_redundant() -> None:
+        for each in (group, "manager") if is_manager_protected else (group,):
+            servers.wait_redundant(each, "n2")
 
     def finish_reboots() -> None:
         for member in ("n1", "n2", "w"):
@@ -163,6 +190,10 @@ def test_new_administrator_needs_only_the_browser(
     viewer.context.close()
 
     set_up_mail(tab, language)
+    if is_manager_protected:
+        protect_manager(tab, language)
+        log_in_at(servers, tab, language, MANAGER_ADDRESS)
+        servers.wait_redundant("manager")
     open_menu(tab, language, "menu.overview")
     servers["n1"].power_off()
     mail = until(lambda: [m for m in mailbox.mails if name in m["Subject"]], WAIT_SECONDS, "the mail of the failover")[
@@ -173,27 +204,33 @@ def test_new_administrator_needs_only_the_browser(
     assert "n1" in mail.get_body().get_content()
     finish_step("failover")
     servers["n1"].power_on()
-    servers.wait_redundant(group)
+    wait_redundant()
 
     server_flows.patch_all_servers(tab, language, "touch /root/patched", "Always", meanwhile=finish_reboots)
     assert sorted(rebooted) == ["n1", "n2", "w"]
     for server in ("n1", "n2"):
         servers[server].run("test -f /root/patched")
-    servers.wait_redundant(group)
+    wait_redundant()
     finish_step("patched")
 
-    open_menu(tab, language, "menu.overview")
-    tab.get_by_role("table").get_by_role("link", name=name).click()
     for member in ("w", "n1"):
         servers[member].power_off()
+    if is_manager_protected:
+        log_in_at(servers, tab, language, ADDRESSES["n2"])
+    open_menu(tab, language, "menu.overview")
+    tab.get_by_role("table").get_by_role("link", name=name).click()
     recovery.rescue_group(tab, language, group, "n2", password=PASSWORD)
     finish_step("rescued")
 
     servers["w"].power_on()
     boot_server(servers, "n3")
     servers.wait_success("n2", "hasys member list")
+    if is_manager_protected:
+        log_in_at(servers, tab, language, MANAGER_ADDRESS)
     server_flows.replace_server(tab, language, "n1", "n3", [ADDRESSES["n3"]], servers["n3"].run)
-    servers.wait_redundant(group, "n2")
+    wait_redundant()
     finish_step("replaced")
     servers["n2"].power_off()
     client.write_and_verify("on-the-new-server")
+    if is_manager_protected:
+        log_in_at(servers, tab, language, MANAGER_ADDRESS)
