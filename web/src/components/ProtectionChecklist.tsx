@@ -2,7 +2,7 @@ import IconAlertTriangle from '@tabler/icons-react/icons/IconAlertTriangle'
 import IconCheck from '@tabler/icons-react/icons/IconCheck'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
 import type { Group } from '../generated/hasys/v1/objects_pb'
-import { useFailoverText } from '../i18n/failoverText'
+import { hasLongBound, useFailoverText } from '../i18n/failoverText'
 import { useI18n } from '../i18n/format'
 import { canFailOver, isAutoFailoverOff } from '../state/health'
 import type { Cluster } from '../state/snapshot'
@@ -38,7 +38,7 @@ export function ProtectionChecklist({
       isAutoFailoverOff(view)
         ? t('protection.manual')
         : bound
-          ? t('protection.within', { time: bound })
+          ? t(hasLongBound(view) ? 'protection.limit' : 'protection.within', { time: bound })
           : t('protection.auto'),
     ],
   ]

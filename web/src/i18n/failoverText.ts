@@ -1,7 +1,15 @@
 // Sentences about a group's ability to fail over, shared by several pages.
+import { durationMs } from '@bufbuild/protobuf/wkt'
 import { useMemo } from 'react'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
 import { useI18n } from './format'
+
+const LONG_BOUND_MS = 30_000
+
+/** Return whether the failover bound consists mostly of start timeouts, so that it says little about a usual failover. */
+export function hasLongBound({ failoverBound }: GroupView): boolean {
+  return failoverBound !== undefined && durationMs(failoverBound) > LONG_BOUND_MS
+}
 
 export function useFailoverText() {
   const i18n = useI18n()
@@ -24,7 +32,7 @@ export function useFailoverText() {
           .filter(([node, role]) => role === 'Standby' && node !== view.active)
           .map(([node]) => node)
           .sort()
-        const time = view.failoverBound ? duration(view.failoverBound) : ''
+        const time = view.failoverBound && !hasLongBound(view) ? duration(view.failoverBound) : ''
         return t(time ? 'failover.takesWithin' : 'failover.takes', { node: standbys.join(', '), time })
       },
     }
