@@ -49,3 +49,11 @@ test('an event template is found by its reason', () => {
 test('the catalog of the command line can be parsed', () => {
   expect(parseCatalog(readFileSync('../hasys/locale/ko.po', 'utf8')).labels.Running).toBe('실행 중')
 })
+
+test('replica states have the usual English terms', () => {
+  expect(['InStep', 'Writing', 'Broken'].map((state) => translateLabel(state, 'en'))).toEqual([
+    'In sync',
+    'Primary',
+    'Broken',
+  ])
+})

@@ -2,6 +2,14 @@
 // because the page compares them. Messages need no translation here: the manager sends them in the page's
 // language.
 
+/** The labels of the API that are not the usual English terms. */
+const ENGLISH_LABELS = new Map([
+  ['InStep', 'In sync'],
+  ['Writing', 'Primary'],
+  ['Following', 'Replicating'],
+  ['NotReady', 'Not ready'],
+])
+
 let koreanLabels = new Map<string, string>()
 let koreanEventTemplates = new Map<string, string>()
 
@@ -12,7 +20,7 @@ export function loadKoreanLabels(translations: typeof import('virtual:labels').d
 
 /** Look a label up by its exact text. An unknown label stays in English. */
 export function translateLabel(label: string, language: string): string {
-  return (language === 'ko' && koreanLabels.get(label)) || label
+  return (language === 'ko' && koreanLabels.get(label)) || ENGLISH_LABELS.get(label) || label
 }
 
 /** Return the message template of an event reason in `language`, or else the English `template`. */
