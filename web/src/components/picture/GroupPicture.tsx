@@ -162,6 +162,14 @@ function Networks({ kind, networks, servers, edge }: NetworksProps) {
   const { t } = useI18n()
   return networks.map((status, index) => {
     const name = `${t(`picture.${kind}Network`)}${networks.length > 1 ? ` ${index + 1}` : ''}`
+    // Otherwise one physical network would look like two independent ones.
+    const isAlsoPublic =
+      kind === 'heartbeat' &&
+      servers.some(({ heartbeatCables, publicCables }) =>
+        publicCables.some(
+          (cable) => cable.interface && cable.interface === heartbeatCables[index]?.interface,
+        ),
+      )
     const labelRow = kind === 'public' ? edge - 1 - 2 * index : edge + 2 * index
     const barRow = kind === 'public' ? labelRow - 1 : labelRow + 1
     const offset = { '--offset': networks.length - 1 - index }
@@ -173,7 +181,7 @@ function Networks({ kind, networks, servers, edge }: NetworksProps) {
           data-health={status.condition}
           aria-label={name}
         >
-          {name}
+          {isAlsoPublic ? t('picture.overPublicNetwork', { name }) : name}
           {status.condition !== 'well' && <StatusBadge status={status} />}
         </fieldset>
         {servers.map((server, column) => {
