@@ -15,7 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import uvicorn
-from starlette.responses import HTMLResponse, RedirectResponse, Response
+from starlette.datastructures import Headers
+from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
 from starlette.types import Receive, Scope, Send
 
 from hasys.linux.sd_notify import READY, Notifier
@@ -23,6 +24,9 @@ from hasys.manager.certificate import ensure_certificate
 from hasys.manager.listener import listen
 from hasys.manager.protection import peers
 from hasys.manager.protection.snapshot import StandbyDirectory
+from hasys.manager.translation import LANGUAGE_HEADER, translate_text
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.manager_protection import ManagerProtection
 from hasys.util.files import read_or_empty, replace_file
 
@@ -68,12 +72,21 @@ class Standby:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         url, headers = self._protection.url, {"Cache-Control": "no-store"}
         # An open page must not follow a redirect with its calls, because its session is valid for one address only.
-        if self._is_reachable and scope["method"] in ("GET", "HEAD") and not scope["path"].startswith("/api/"):
+        if scope["path"].startswith("/api/"):
+            response = self._refuse_call(Headers(scope=scope))
+        elif self._is_reachable:
             target = scope["raw_path"] + (b"?" + scope["query_string"] if scope["query_string"] else b"")
-            response: Response = RedirectResponse(f"{url}/{target.decode('latin-1').lstrip('/')}", headers=headers)
+            response = RedirectResponse(f"{url}/{target.decode('latin-1').lstrip('/')}", headers=headers)
         else:
             response = HTMLResponse(_WAITING_PAGE.format(url=url), 503, headers)
         await response(scope, receive, send)
+
+    def _refuse_call(self, headers: Headers) -> Response:
+        text = msg("manager_protection.url", "The web manager is at {url}", url=self._protection.url)
+        refusal = pb.Refusal(code="unavailable", message=translate_text(text, headers.get(LANGUAGE_HEADER, "")))
+        if headers.get("Content-Type") == "application/protobuf":
+            return Response(refusal.SerializeToString(), 503, media_type="application/protobuf")
+        return JSONResponse({"code": refusal.code, "message": refusal.message}, 503)
 
     def probe(self) -> bool:
         """Contact the manager once. Return whether this process must restart to get a new snapshot."""

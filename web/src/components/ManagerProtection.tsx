@@ -1,5 +1,5 @@
 // Show whether the web manager itself is highly available, and change that with a task.
-import { Alert, Button, Modal, NativeSelect, TextInput } from '@mantine/core'
+import { Alert, Anchor, Button, Modal, NativeSelect, TextInput } from '@mantine/core'
 import { useDisclosure } from '@mantine/hooks'
 import { useMutation } from '@tanstack/react-query'
 import { type ReactNode, useState } from 'react'
@@ -26,9 +26,9 @@ export function ManagerProtection() {
             items={[
               [
                 t('managerProtection.address'),
-                <a key="url" href={protection.url}>
+                <Anchor underline="always" inherit key="url" href={protection.url}>
                   {protection.url}
-                </a>,
+                </Anchor>,
               ],
               [
                 t('managerProtection.emergencyAddresses'),
@@ -41,9 +41,15 @@ export function ManagerProtection() {
           {t(protection ? 'managerProtection.protected' : 'managerProtection.unprotected', {
             group: protection?.group,
           })}{' '}
-          <a href={helpUrl('managerProtection', language)} target="_blank" rel="noreferrer">
+          <Anchor
+            underline="always"
+            inherit
+            href={helpUrl('managerProtection', language)}
+            target="_blank"
+            rel="noreferrer"
+          >
             {t('managerProtection.more')}
-          </a>
+          </Anchor>
         </p>
       </div>
     </Panel>
@@ -148,7 +154,7 @@ function TaskForm({ label, cluster, task, isReady, nextUrl, isDangerous, childre
   const run = useMutation({ mutationFn: () => tasks.run(task) })
   return (
     <>
-      <Button variant={isDangerous ? 'default' : 'filled'} size="xs" onClick={open}>
+      <Button variant={isDangerous ? 'default' : 'filled'} size="xs" flex="none" onClick={open}>
         {label}
       </Button>
       <Modal
@@ -168,9 +174,9 @@ function TaskForm({ label, cluster, task, isReady, nextUrl, isDangerous, childre
           {isReady && (
             <Alert color="sea">
               {t('managerProtection.continueAt')}{' '}
-              <a href={nextUrl} target="_blank" rel="noreferrer">
+              <Anchor underline="always" inherit href={nextUrl} target="_blank" rel="noreferrer">
                 {nextUrl}
-              </a>
+              </Anchor>
             </Alert>
           )}
           {run.error && (

@@ -1,4 +1,4 @@
-import { Alert } from '@mantine/core'
+import { Alert, Anchor } from '@mantine/core'
 import IconLifebuoy from '@tabler/icons-react/icons/IconLifebuoy'
 import { EmergencyAddresses } from '../components/EmergencyAddresses'
 import type { Protection } from '../generated/hasys/manager/v1/manager_pb'
@@ -25,7 +25,10 @@ export default function ProtectionBanner({ protection, isDisconnected }: Props) 
       )}
       {node && isDisconnected && (
         <p>
-          {t('managerProtection.tryManager')} <a href={url}>{url}</a>
+          {t('managerProtection.tryManager')}{' '}
+          <Anchor underline="always" inherit c="inherit" href={url}>
+            {url}
+          </Anchor>
         </p>
       )}
       {node && !isDisconnected && (
