@@ -18,7 +18,7 @@ from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import node_preparation
+from hasys.workflows import manager_protection, node_preparation
 from hasys.workflows.group_nodes import (
     GroupObjects,
     check_can_lose_node,
@@ -113,6 +113,8 @@ async def replace_member(
         joined = await list_groups_of_node(client, name)
         await _wait_for_replicas(client, name, joined, timeout, on_progress)
         await _warn_about_differences(client, name, joined, on_warning)
+        if name != old and (group := await manager_protection.find_manager_group(client)) in joined:
+            await manager_protection.update_nodes(client, group)  # This drops the old emergency address.
     if name == old and not needs_directory:
         on_progress(
             msg(

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
+from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.modules import templates
 from hasys.modules.definition import is_condition_met
 from hasys.v1 import objects_pb2 as pb
@@ -50,9 +51,10 @@ def plan_preparation(objects: GroupObjects) -> NodePreparation:
     for resource in objects.resources:
         if isinstance(resource, pb.SystemdUnit):
             unit = resource.spec.unit
-            plan.checks[shlex.join(["systemctl", "cat", "--", unit])] = msg(
-                "node_preparation.unit_missing", "{unit} is not installed", unit=unit
-            )
+            if unit != MANAGER_UNIT:  # hasys installs that unit itself.
+                plan.checks[shlex.join(["systemctl", "cat", "--", unit])] = msg(
+                    "node_preparation.unit_missing", "{unit} is not installed", unit=unit
+                )
             plan.add_step(shlex.join(["systemctl", "disable", "--now", unit]))
             plan.has_own_units = not objects.group.spec.module.name
         elif isinstance(resource, pb.PostgreSQL) and not resource.spec.cluster.startswith("/"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -10,8 +11,10 @@ from typing import Any
 
 import pytest
 
+from hasys.lab import booted
 from hasys.lab.shell import LabError, until
 from tests.support.lab.instrumented import Lab
+from tests.support.lab.joining import hasys
 from tests.support.lab.protected_manager import PASSWORD, VIP, WAIT_SECONDS, Browser, InstalledManager
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
@@ -37,6 +40,8 @@ def test_manager_keeps_its_data_and_sessions_and_reports_the_loss_of_its_own_nod
     browser = manager.browser()
     assert [entry["node"] for entry in browser.log_in()["protection"]["emergencyAddresses"]] == ["n1", "n2"]
     assert manager.browser("n1").wait_redirect("/events?find=a") == f"{URL}/events?find=a"
+    with pytest.raises(LabError, match=f"503 .*{URL}"):
+        manager.browser("n1").call("Door/Look")
 
     acknowledged: list[str] = []
     with ThreadPoolExecutor() as pool:
@@ -49,7 +54,7 @@ def test_manager_keeps_its_data_and_sessions_and_reports_the_loss_of_its_own_nod
 
     assert {"kim", "lee", *acknowledged} <= set(browser.users())
     manager.receiver.wait("NodeLost", failed_at, WAIT_SECONDS)
-    print([(round(alert.received - failed_at), alert.subject, alert.reasons) for alert in manager.receiver.alerts])
+    assert len(manager.receiver.since(failed_at, "NodeLost")) == 1
 
 
 @pytest.mark.deep
@@ -165,3 +170,53 @@ def test_rebooted_standby_rescues_the_manager_with_a_task(manager: InstalledMana
     main.wait_served()
     assert "park" in main.users()
     wait_for_audit_entry(main, "n2")
+
+
+@pytest.mark.deep
+def test_failed_attempt_leaves_the_manager_as_it_was(manager: InstalledManager) -> None:
+    drop_in = "[Service]\\nExecStartPre=test ! -e /etc/hasys-manager/protection.json\\n"
+    directory = "/etc/systemd/system/hasys-manager.service.d"
+    for node in manager.cluster.nodes:
+        manager.shell(node, f"mkdir {directory} && printf '{drop_in}' >{directory}/fail.conf; systemctl daemon-reload")
+
+    output = manager.hasys("n1", f"manager protect --address {VIP} --yes --timeout 60s", fails=True)
+
+    assert "runs on n1 again, without protection" in output
+    browser = manager.browser("n1")
+    assert "protection" not in browser.log_in()
+    assert browser.users() == ["kim", "lee"]
+    assert manager.shell("n2", "ls -d /etc/systemd/system/*manager* /etc/hasys-manager 2>&-; true").split() == [
+        directory
+    ]
+
+
+@pytest.mark.deep
+def test_replacement_of_a_lost_node_can_run_the_manager(manager: InstalledManager) -> None:
+    manager.protect()
+    browser = manager.browser()
+    browser.log_in()
+    manager.cluster.machine("n1").power_off()
+    manager.cluster.wait_running("manager", "n2", WAIT_SECONDS)
+    n3 = booted.bare(manager.lab, "n3", 4, whole=True)
+    manager.shell("n3", "install -d -m 700 /var/lib/private")
+    booted.disk_at(n3, "/var/lib/private")
+
+    with ThreadPoolExecutor() as pool:
+        arguments = f"member replace n1 n3 --address {n3.address()},{n3.address(1)} --timeout 120s"
+        command = shlex.join(manager.cluster.command(*arguments.split()))
+        replacement = pool.submit(manager.shell, "n2", f"{command} >/run/replace.log")
+        (token,) = until(
+            lambda: re.findall(r"hasys join (\S{20,})", manager.shell("n2", "cat /run/replace.log; true")),
+            WAIT_SECONDS,
+            "the token",
+            every=0.5,
+        )
+        hasys(n3, "join", token)
+        replacement.result()
+
+    assert [entry["node"] for entry in browser.call("Door/Look")["protection"]["emergencyAddresses"]] == ["n2", "n3"]
+    manager.cluster.hasys("switchover", "manager", "--to", "n3", timeout=WAIT_SECONDS)
+    manager.certificate = manager.shell("n3", "cat /var/lib/hasys-manager/page.crt")
+    renewed = manager.browser()
+    renewed.log_in()
+    assert renewed.users() == ["kim", "lee"]
