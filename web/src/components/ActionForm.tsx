@@ -226,7 +226,7 @@ function GroupChange({ group }: { group: GroupForecast }) {
           : t('action.stays', { node: group.node || t('overview.noNode') })}
       </p>
       {moves && group.expected && <p>{t('action.expected', { time: duration(group.expected) })}</p>}
-      {moves && group.longest && (
+      {moves && group.longest && duration(group.longest) !== duration(group.expected) && (
         <p className="quiet small">{t('action.longest', { time: duration(group.longest) })}</p>
       )}
       {group.reason && <p className={moves && group.target ? undefined : 'warn'}>{group.reason}</p>}
