@@ -136,7 +136,7 @@ async def senders(template_database: Path, tmp_path: Path) -> AsyncIterator[Send
     for name in result.harnesses:
         await result.start(name)
     contact = mail_contact()
-    contact.mail.password.value = "secret"
+    contact.mail.password.value = "swordfish"
     result.manager.store.put_contact(contact)
     result.manager.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Critical"))
     await result.run(6)
@@ -224,10 +224,8 @@ async def test_notifier_gets_only_contacts_of_its_cluster_and_none_when_revoked(
     senders.manager.store.put_rule(pb.Rule(id="r2", contacts=["other"], grade="Warning", clusters=["c2"]))
     await senders.run(1)
     key, store = senders.notifiers["n2"].peers.peer_key, senders.harnesses["n1"].store
-    assert {contact.id: contact.mail.password.value for contact in store.contacts.values()} == {"kim": "secret"}
-    assert not any(
-        b"secret" in file.read_bytes().replace(b"secrets", b"") for file in senders.directories["n1"].iterdir()
-    )
+    assert {contact.id: contact.mail.password.value for contact in store.contacts.values()} == {"kim": "swordfish"}
+    assert not any(b"swordfish" in file.read_bytes() for file in senders.directories["n1"].iterdir())
     senders.registry.revoke("n1", "")
     await senders.run(1)
     assert store.contacts == {}

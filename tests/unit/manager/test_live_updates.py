@@ -33,6 +33,7 @@ class FakeCluster:
     error: str = ""
     role: Role = Role.VIEWER
     state: ClusterState = field(default_factory=ClusterState)
+    manager_name: str = "office"
 
     @property
     def name(self) -> str:
@@ -143,7 +144,9 @@ async def test_abrupt_browser_disconnect_raises_no_error(tmp_path: Path) -> None
     async def receive() -> dict[str, str]:
         return {"type": "websocket.connect"}
 
-    sessions: Any = SimpleNamespace(authenticate=authenticate, get=lambda _: None)
+    sessions: Any = SimpleNamespace(
+        authenticate=authenticate, get=lambda _: None, is_recently_authenticated=lambda _: False
+    )
     accounts: Any = SimpleNamespace(find=find)
     routes = Routes(accounts, sessions, ClusterRegistry(tmp_path, lambda: 0.0), {}, lambda: 0.0, tmp_path)
     headers = [(b"cookie", f"{SESSION_COOKIE}=secret".encode())]

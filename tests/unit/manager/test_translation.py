@@ -52,7 +52,9 @@ def routes(tmp_path: Path) -> Routes:
     async def find(name: str) -> User:
         return User(name)
 
-    sessions: Any = SimpleNamespace(authenticate=authenticate, get=lambda _: None)
+    sessions: Any = SimpleNamespace(
+        authenticate=authenticate, get=lambda _: None, is_recently_authenticated=lambda _: False
+    )
     accounts: Any = SimpleNamespace(find=find)
     clusters = ClusterRegistry(tmp_path, lambda: 0.0)
     return Routes(
