@@ -12,9 +12,10 @@ import yaml
 
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.user_roles import Role, manager_administrators_group
-from hasys.manager.auth.accounts import User
+from hasys.manager.auth.accounts import AccountStore, User
 from hasys.manager.cluster_api_proxy import Gateway
 from hasys.manager.cluster_registry import ClusterRegistry
+from hasys.manager.database import Database
 from hasys.manager.rpc_dispatch import ReauthenticationRequired, Requester
 from hasys.node.pki import fingerprint, read_certificate
 from hasys.v1 import api_pb2 as api
@@ -27,7 +28,7 @@ KIM = User("kim", administrator=True)
 
 
 @pytest.fixture
-async def gateway(tmp_path: Path) -> AsyncIterator[Gateway]:
+async def gateway(database: Database, tmp_path: Path) -> AsyncIterator[Gateway]:
     """Yield the gateway of the manager ``office``, whose administrators administer the cluster ``c``."""
     async with running_cluster(tmp_path) as cluster:
         files = cluster.authority.issue("office", "manager")
@@ -46,7 +47,7 @@ async def gateway(tmp_path: Path) -> AsyncIterator[Gateway]:
                 while clusters.find("c").rights(KIM).global_role < Role.VIEWER:
                     await changed.wait()
                     changed.clear()
-            yield Gateway(clusters)
+            yield Gateway(clusters, AccountStore(database, time.time, time.monotonic))
         finally:
             await clusters.close()
 
