@@ -59,6 +59,7 @@ ALLOWED_READERS = {
     "cli/connection_diagnosis.py": "a message that a certificate has expired",
     "api/server/caller_permission_lookup.py": "the expiry of a web manager that has not connected for months",
     "api/server/authorization.py": "the hour at which a web manager last connected",
+    "api/server/task_directory.py": "the expiry of approval codes and task files, which outlive a reboot",
     "cli/time_arguments.py": "a time of day that the user entered",
     "cli/commands/manager_standby.py": "the age of the manager's replica",
     "cli/commands/support.py": "the name of a support bundle",

@@ -139,6 +139,27 @@ def test_manager_on_a_node_needs_only_the_browser(servers: Servers, page: Reader
         servers["n1"].run("hasys manager install --remove; hasys manager revoke manager", check=False)
 
 
+@pytest.mark.page("guides/manager-tasks.md")
+def test_task_runs_after_approval(servers: Servers, page: Reader, admin: Page) -> None:
+    ui.navigate(admin, "shop")
+    admin.get_by_role("link", name="Backup and restore").click()
+    for label in ("Passphrase", "Confirm passphrase"):
+        admin.get_by_label(label, exact=True).fill(ui.PASSWORD)
+    ui.click(admin, "Create backup")
+    page.values["k7m2xq"] = admin.get_by_text(re.compile(r"^hasys approve \w+$")).inner_text().split()[-1]
+    assert "kim via office" in page.run_through("hasys approve", answers="y\n")
+    expect(admin.locator("[data-task-state=Succeeded]")).to_be_visible()
+    admin.reload()
+    ui.navigate(admin, "Tasks")
+    admin.get_by_role("table").get_by_role("button").first.click()
+    with admin.expect_download() as download:
+        admin.get_by_role("dialog").get_by_role("button", name="Download").click()
+    assert download.value.path().stat().st_size
+    ui.confirm(admin, "Close")
+    ui.navigate(admin, "Users")
+    expect(admin.get_by_role("region", name="Audit log")).to_contain_text(page.values["k7m2xq"])
+
+
 @pytest.mark.page("guides/single-sign-on.md")
 def test_single_sign_on(servers: Servers, page: Reader, browser: Browser, admin: Page, tmp_path: Path) -> None:
     page.values["/realms/plant"] = ""  # The test's provider has no realms.
