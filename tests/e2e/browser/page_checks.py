@@ -32,6 +32,33 @@ _MEASURE_OVERFLOW = """async () => {
   for (let frame = 0; frame < 3 || (frame < 60 && overflow() > 0); frame++) await new Promise(requestAnimationFrame)
   return overflow()
 }"""
+_COUNT_REQUESTS = """{
+  const { fetch } = window
+  window.openRequests = 0
+  window.fetch = (...parts) => { openRequests++; return fetch(...parts).finally(() => openRequests--) }
+}"""
+_WAIT_UNTIL_LOADED = """async (timeout) => {
+  const isLoaded = () =>
+    !openRequests && document.querySelector('main h1')?.checkVisibility() &&
+    !document.querySelector('main .mantine-Loader-root')
+  // A response often leads to another request, which starts a frame or two later.
+  for (let frames = 0, end = performance.now() + timeout; performance.now() < end; ) {
+    await new Promise(requestAnimationFrame)
+    frames = isLoaded() ? frames + 1 : 0
+    if (frames === 5) return true
+  }
+  return false
+}"""
+
+
+def count_requests(page: Page) -> None:
+    """Prepare a page that has not loaded anything yet for :func:`wait_until_loaded`."""
+    page.add_init_script(_COUNT_REQUESTS)
+
+
+def wait_until_loaded(page: Page, timeout_ms: int) -> None:
+    """Wait until the page shows its heading and no longer waits for the manager."""
+    assert page.evaluate(_WAIT_UNTIL_LOADED, timeout_ms), f"{page.url} is still loading"
 
 
 def page_paths(parameters: Mapping[str, Sequence[str]]) -> Iterator[str]:

@@ -17,13 +17,14 @@ from hasys.lab import database
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest, group_of
 from tests.e2e.browser.conftest import PORT, UI_TIMEOUT_MS, VIP
 from tests.e2e.browser.demo_manager import run_manager
-from tests.e2e.browser.navigation import visit
 from tests.e2e.browser.page_checks import (
+    count_requests,
     has_english_sentence,
     has_raw_key,
     horizontal_overflow,
     page_paths,
     visible_texts,
+    wait_until_loaded,
 )
 from tests.proofs import proves
 from tests.support.lab import replicated_directory
@@ -81,12 +82,6 @@ def state(request: pytest.FixtureRequest, cluster: Cluster, url: str) -> str:
     return str(request.param)
 
 
-def _wait_until_loaded(page: Page) -> None:
-    expect(page.get_by_role("main").get_by_role("heading").first).to_be_visible()
-    page.wait_for_load_state("networkidle")
-    expect(page.locator("main .mantine-Loader-root")).to_have_count(0)
-
-
 def _open_tabs(page: Page) -> Iterator[str]:
     """Show each tab of the page in turn, and yield a suffix for its name. A page without tabs counts as one."""
     yield ""
@@ -94,7 +89,7 @@ def _open_tabs(page: Page) -> Iterator[str]:
     for index in range(1, tabs.count()):
         tabs.nth(index).click()
         expect(tabs.nth(index)).to_have_attribute("aria-selected", "true")
-        _wait_until_loaded(page)
+        wait_until_loaded(page, UI_TIMEOUT_MS)
         yield f"-tab{index + 1}"
 
 
@@ -125,13 +120,16 @@ def test_every_page_fits_the_window_and_is_translated(
 ) -> None:
     expect.set_options(timeout=UI_TIMEOUT_MS)
     page = context.new_page()
+    count_requests(page)
     page.goto(url)
     expect(page.get_by_role("table").get_by_text("shop", exact=True).first).to_be_visible()
     banner = {"node-lost": "is down|중단되었습니다", "no-quorum": "lost its quorum|과반수를 잃었습니다"}.get(state)
     faults: dict[str, str] = {}
     for path in page_paths(PARAMETERS):
-        visit(page, path)
-        _wait_until_loaded(page)
+        page.evaluate(
+            "path => history.pushState(null, '', path)", path
+        )  # Follow a link, which is faster than a reload.
+        wait_until_loaded(page, UI_TIMEOUT_MS)
         if banner:
             expect(page.locator("[data-level=critical]").filter(has_text=re.compile(banner))).to_be_visible()
         for tab in _open_tabs(page):
