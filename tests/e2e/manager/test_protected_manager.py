@@ -13,6 +13,7 @@ import pytest
 
 from hasys.lab import booted
 from hasys.lab.shell import LabError, until
+from hasys.manager.auth import totp
 from tests.support.lab.instrumented import Lab
 from tests.support.lab.joining import hasys
 from tests.support.lab.protected_manager import PASSWORD, VIP, WAIT_SECONDS, Browser, InstalledManager
@@ -34,6 +35,20 @@ def add_users_until_failure(browser: Browser, acknowledged: list[str]) -> None:
             acknowledged.append(f"user{number}")
 
 
+def enable_second_factor(browser: Browser) -> str:
+    """Give the logged-in user a second factor, and return its key."""
+    key, step = browser.call("SecondFactor/Begin")["key"], totp.time_step(time.time())
+    browser.call("SecondFactor/Enable", code=totp.generate_code(key, step))
+    return key
+
+
+def log_in_with_second_factor(browser: Browser, key: str) -> None:
+    with pytest.raises(LabError, match="second-factor"):
+        browser.log_in()
+    code = totp.generate_code(key, totp.time_step(time.time()) + 1)  # The current code may have been used.
+    assert browser.call("Door/Login", name="kim", password=PASSWORD, code=code)["name"] == "kim"
+
+
 def test_manager_keeps_its_data_and_sessions_and_reports_the_loss_of_its_own_node(manager: InstalledManager) -> None:
     output = manager.protect()
     assert all(url in output for url in (URL, "https://10.77.0.1:7443", "https://10.77.0.2:7443"))
@@ -43,6 +58,7 @@ def test_manager_keeps_its_data_and_sessions_and_reports_the_loss_of_its_own_nod
     with pytest.raises(LabError, match=f"503 .*{URL}"):
         manager.browser("n1").call("Door/Look")
 
+    key = enable_second_factor(browser)
     acknowledged: list[str] = []
     with ThreadPoolExecutor() as pool:
         pool.submit(add_users_until_failure, browser, acknowledged)
@@ -53,6 +69,7 @@ def test_manager_keeps_its_data_and_sessions_and_reports_the_loss_of_its_own_nod
         print(f"outage: {time.monotonic() - failed_at:.1f} s, acknowledged changes: {len(acknowledged)}")
 
     assert {"kim", "lee", *acknowledged} <= set(browser.users())
+    log_in_with_second_factor(manager.browser(), key)
     manager.receiver.wait("NodeLost", failed_at, WAIT_SECONDS)
     assert len(manager.receiver.since(failed_at, "NodeLost")) == 1
 
@@ -81,7 +98,7 @@ def test_life_cycle_from_refusals_to_unprotect(manager: InstalledManager) -> Non
     assert manager.cluster.wait_redundant("manager", WAIT_SECONDS) == "n2"
     assert URL in manager.hasys("n1", "manager protect")
 
-    print(manager.hasys("n1", "manager unprotect --yes"))
+    manager.hasys("n1", "manager unprotect --yes")
     browser = manager.browser("n2")
     assert "protection" not in browser.log_in()
     assert browser.call("Door/Login", name="lee", password=PASSWORD)["name"] == "lee"
@@ -138,7 +155,6 @@ def test_former_active_serves_an_emergency_instance_until_the_majority_returns(m
     assert emergency.wait_redirect() == f"{URL}/"
     wait_for_audit_entry(main, "n1")
     assert main.users() == ["kim", "lee", "park"]
-    print([(round(alert.received - began), alert.subject, alert.reasons) for alert in manager.receiver.alerts])
     assert len(manager.receiver.since(began, "MajorityLost")) == 1
     assert len(manager.receiver.since(began, "MajorityRestored")) == 1
     assert "ReplicaModified" not in manager.cluster.hasys("events")
@@ -150,13 +166,14 @@ def test_rebooted_standby_rescues_the_manager_with_a_task(manager: InstalledMana
     main = manager.browser()
     main.log_in()
     main.call("People/Put", name="park")
+    key = enable_second_factor(main)
     manager.browser("n2").wait_redirect()
 
     for member in manager.cluster.members:
         manager.cluster.machine(member).power_off()
     manager.lab.power_on("n2")
     emergency = manager.browser("n2")
-    emergency.log_in()
+    log_in_with_second_factor(emergency, key)
     wait_for_state(emergency)
     command = ["failover", "manager", "--force", "--to", "n2", "--yes"]
     task = emergency.call("v1.Tasks/Submit", node="n2", requestId="1", spec={"title": "Rescue", "arguments": command})
