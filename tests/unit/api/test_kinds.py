@@ -33,6 +33,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py", "api/schema/kinds/netbios_name.py",
         # A pooler listens on the addresses of its group.
         "reconciler/pooler_environment.py", "workflows/postgresql_pooler.py",
+        # The nodes of a protected web manager redirect to its address.
+        "workflows/manager_protection.py",
         # 'hasys init' offers a first address.
         "cli/init_prompts.py",
         # A node that joins a group needs an interface for the address.
@@ -92,6 +94,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/drills.py", "workflows/node_preparation.py",
         "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
         "resources/orphan_cleanup.py",
+        # The web manager's group is recognized by its unit.
+        "workflows/manager_protection.py",
         # Packages stop and start units.
         "reconciler/package_upgrades.py", "reconciler/supervision.py",
         "workflows/module_rollback.py",
