@@ -31,7 +31,7 @@ export function ProtectionChecklist({
     [cluster.view?.quorum ?? false, t(cluster.view?.quorum ? 'protection.quorum' : 'protection.noQuorum')],
     [
       canFailOver(view),
-      canFailOver(view) ? failoverText.describeFailover(view) : failoverText.describeRisk(view),
+      canFailOver(view) ? failoverText.describeFailover(cluster.id, view) : failoverText.describeRisk(view),
     ],
     [
       !isAutoFailoverOff(view),

@@ -2,6 +2,8 @@
 import { durationMs } from '@bufbuild/protobuf/wkt'
 import { useMemo } from 'react'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
+import { getNodes } from '../state/liveStore'
+import { getFirstStandbys } from '../state/sites'
 import { useI18n } from './format'
 
 const LONG_BOUND_MS = 30_000
@@ -26,12 +28,9 @@ export function useFailoverText() {
         return view.alone || view.reason || t('failover.alone')
       },
       /** Describe which nodes would take over, and within what time. */
-      describeFailover(view: GroupView): string {
+      describeFailover(clusterId: string, view: GroupView): string {
         if (view.seats.length) return t('failover.farm')
-        const standbys = Object.entries(view.nodes)
-          .filter(([node, role]) => role === 'Standby' && node !== view.active)
-          .map(([node]) => node)
-          .sort()
+        const standbys = getFirstStandbys({ nodes: getNodes(clusterId) }, view)
         const time = view.failoverBound && !hasLongBound(view) ? duration(view.failoverBound) : ''
         return t(time ? 'failover.takesWithin' : 'failover.takes', { node: standbys.join(', '), time })
       },

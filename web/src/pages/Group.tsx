@@ -100,7 +100,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       />
       <QuorumAlert cluster={cluster} />
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
-      <StatusSummary details={details} view={view} unreachable={unreachable} />
+      <StatusSummary clusterId={cluster.id} details={details} view={view} unreachable={unreachable} />
       <GroupPicture
         cluster={cluster}
         details={details}
@@ -176,10 +176,12 @@ function isAbout(event: Event, group: string): boolean {
 
 /** Describe the state of the group in plain language. */
 function StatusSummary({
+  clusterId,
   details,
   view,
   unreachable,
 }: {
+  clusterId: string
   details: GroupNews
   view: GroupView
   unreachable: boolean
@@ -205,7 +207,7 @@ function StatusSummary({
     ? ''
     : view.active
       ? canFailOver(view)
-        ? failoverText.describeFailover(view)
+        ? failoverText.describeFailover(clusterId, view)
         : failoverText.describeRisk(view)
       : ''
   return (

@@ -296,7 +296,7 @@ function useColumns(
             row={row}
             text={
               canFailOver(row.view)
-                ? failoverText.describeFailover(row.view)
+                ? failoverText.describeFailover(row.cluster.id, row.view)
                 : failoverText.describeRisk(row.view)
             }
           />

@@ -223,10 +223,12 @@ function TileHeader({ row, withCluster }: { row: GroupRow; withCluster?: boolean
   )
 }
 
-function Outlook({ row: { view, condition } }: { row: GroupRow }) {
+function Outlook({ row: { cluster, view, condition } }: { row: GroupRow }) {
   const { t } = useI18n()
   const failoverText = useFailoverText()
-  const outlook = canFailOver(view) ? failoverText.describeFailover(view) : failoverText.describeRisk(view)
+  const outlook = canFailOver(view)
+    ? failoverText.describeFailover(cluster.id, view)
+    : failoverText.describeRisk(view)
   return <p className={`small ${classes.two}`}>{condition === 'silent' ? t('overview.unknown') : outlook}</p>
 }
 

@@ -94,6 +94,11 @@ export function useSnapshot(): Snapshot {
   return useSyncExternalStore(subscribe, () => renderedSnapshot)
 }
 
+/** Return the nodes of a cluster without subscribing to them. Use it only for facts that do not change, such as sites. */
+export function getNodes(id: string): Cluster['nodes'] {
+  return renderedSnapshot.clusters.get(id)?.nodes ?? new Map()
+}
+
 export function useCluster(id: string): Cluster | undefined {
   return useSyncExternalStore(subscribe, () => renderedSnapshot.clusters.get(id))
 }

@@ -1,4 +1,5 @@
 // The sites of a cluster, and the groups that may still be running at a site that is lost.
+import type { GroupView } from '../generated/hasys/v1/api_pb'
 import type { Cluster } from './snapshot'
 
 export interface Site {
@@ -26,4 +27,14 @@ export function getSites(cluster: Pick<Cluster, 'nodes' | 'groups' | 'view'>): r
       activeGroups: groups.filter((group) => nodeNames.has(group.active)).map((group) => group.name),
     }
   })
+}
+
+/** Return the Standbys that take over first. A node at another site does so only if the Active's site has none. */
+export function getFirstStandbys(cluster: Pick<Cluster, 'nodes'>, view: GroupView): string[] {
+  const standbys = Object.keys(view.nodes).filter(
+    (node) => view.nodes[node] === 'Standby' && node !== view.active,
+  )
+  const site = cluster.nodes.get(view.active)?.site
+  const local = standbys.filter((node) => cluster.nodes.get(node)?.site === site)
+  return (local.length ? local : standbys).sort()
 }
