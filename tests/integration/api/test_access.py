@@ -173,7 +173,8 @@ async def test_authorizer_matches_documented_permission_table(role: Role) -> Non
     assert [(call, subject) for call, subject, _ in rows] == list(PERMISSION_TABLE)
     for call, subject, columns in rows:
         allowed = await is_allowed(authorizer, caller, call, subject)
-        assert allowed == (columns[ROLES.index(role)] != "-"), (call, subject)
+        insufficient = ("-",) if role is Role.ADMINISTRATOR else ("-", "all groups")
+        assert allowed == (columns[ROLES.index(role)] not in insufficient), (call, subject)
 
 
 def manager_authorizer(ceiling: Role, *accesses: pb.Object) -> Authorizer:
