@@ -233,8 +233,11 @@ def _filter_apply(response_filter: ResponseFilter, response: api.ApplyResponse) 
 def _filter_inventory(response_filter: ResponseFilter, response: api.InventoryResponse) -> api.InventoryResponse:
     """Reduce a node's inventory to its network interfaces, from which a user with the Editor role must choose.
 
-    The rest concerns all users of the machine.
+    The rest concerns all users of the machine. An administrator needs no elevation for it, because forms would
+    otherwise lose their suggestions without any message.
     """
+    if response_filter.permissions.can_elevate:
+        return response
     interfaces = [
         api.InterfaceFacts(name=entry.name, link=entry.link, speed=entry.speed) for entry in response.interfaces
     ]

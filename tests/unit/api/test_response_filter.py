@@ -72,3 +72,13 @@ def test_metrics_omit_preflight_errors_of_hidden_groups(web_viewer: ResponseFilt
 def test_forecast_keeps_the_risk_that_the_user_must_accept(web_viewer: ResponseFilter) -> None:
     response = api.WhatIfResponse(refused=True, needs="acceptLoss")
     assert web_viewer.apply(response) == response
+
+
+@pytest.mark.parametrize("can_elevate", [False, True])
+def test_administrator_reads_the_whole_inventory_without_elevation(
+    web_viewer: ResponseFilter, can_elevate: bool
+) -> None:
+    web_viewer.permissions = Permissions(Role.EDITOR, can_elevate=can_elevate)
+    inventory = api.InventoryResponse(node="n1")
+    inventory.units.add().name = "mariadb.service"
+    assert (web_viewer.apply(inventory) == inventory) == can_elevate
