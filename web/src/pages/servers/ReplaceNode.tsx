@@ -74,7 +74,7 @@ function ReplaceForm({ cluster, old }: { cluster: Cluster; old: NodeView }) {
         <Bullets
           items={[
             t(isRunning && !isPeer ? 'servers.handsOver' : 'servers.staysOff', { node: old.name }),
-            groups.some((group) => old.name in group.nodes) && t('servers.prepares'),
+            (isPeer || groups.some((group) => old.name in group.nodes)) && t('servers.prepares'),
           ]}
         />
         {mayLoseData && (
