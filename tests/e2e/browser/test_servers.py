@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Browser, Locator, Page, expect
 
 from hasys.lab import booted
 from hasys.lab.cluster import group_manifest, hasys_command
@@ -114,12 +114,12 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
 
 
 @pytest.fixture
-def tab(site: Site, tmp_path: Path) -> Iterator[Page]:
+def tab(site: Site, browser: Browser, tmp_path: Path) -> Iterator[Page]:
     """Yield the page of the manager's first administrator, in a browser on the lab's client."""
     hosts = {"n2": site.lab.machines["n2"].address()}
-    with ui.browser_in(f"/run/netns/{site.lab.client.netns}", hosts, tmp_path) as browser:
-        yield ui.redeem_link(browser, site.link, username="kim", password=PASSWORD)
-        ui.close_tabs(browser)
+    with ui.browser_in(f"/run/netns/{site.lab.client.netns}", hosts, tmp_path, browser.browser_type) as inside:
+        yield ui.redeem_link(inside, site.link, username="kim", password=PASSWORD)
+        ui.close_tabs(inside)
 
 
 def _switch_to_korean(tab: Page) -> None:

@@ -6,11 +6,11 @@ import re
 import shlex
 import shutil
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Error, Page, expect, sync_playwright
+from playwright.sync_api import Browser, BrowserType, Error, Page, expect, sync_playwright
 
 PASSWORD = "horse battery"
 UI_TIMEOUT_MS = 45_000
@@ -18,8 +18,13 @@ UI_TIMEOUT_MS = 45_000
 
 
 @contextmanager
-def browser_in(netns: str, hosts: Mapping[str, str], directory: Path) -> Iterator[Browser]:
-    """Yield a browser that runs in the network namespace at the path ``netns``, and resolves the names in ``hosts``."""
+def browser_in(
+    netns: str, hosts: Mapping[str, str], directory: Path, engine: BrowserType | None = None
+) -> Iterator[Browser]:
+    """Yield a browser that runs in the network namespace at the path ``netns``, and resolves the names in ``hosts``.
+
+    Playwright cannot be started twice, so a test that may run beside another browser passes that browser's ``engine``.
+    """
     program = shutil.which("chromium-headless-shell")
     if program is None:
         pytest.skip("needs Debian's chromium-headless-shell")
@@ -28,9 +33,10 @@ def browser_in(netns: str, hosts: Mapping[str, str], directory: Path) -> Iterato
     launcher.chmod(0o700)
     rules = ", ".join(f"MAP {name} {address}" for name, address in hosts.items())
     expect.set_options(timeout=UI_TIMEOUT_MS)
-    with sync_playwright() as playwright:
+    with ExitStack() as stack:
+        engine = engine or stack.enter_context(sync_playwright()).chromium
         arguments = ["--no-proxy-server", f"--host-resolver-rules={rules}"]
-        browser = playwright.chromium.launch(executable_path=launcher, args=arguments)
+        browser = engine.launch(executable_path=launcher, args=arguments)
         try:
             yield browser
         finally:
