@@ -79,8 +79,12 @@ function AlertBanner({ alert }: { alert: Alert }) {
   const [showsAllCauses, setShowsAllCauses] = useState(false)
   const { kind, level, cluster, rows, acknowledged } = alert
   const { health, Icon, link } = LEVELS[level]
-  const causes = describeCauses(alert, i18n)
-  const nextStep = describeNextStep(alert, i18n)
+  // The pages of the cluster and of its groups explain a lost quorum themselves.
+  const isExplained =
+    (kind === 'quorum' || kind === 'sites') &&
+    path.replace(/\/groups\/[^/]+$/, '') === clusterPath(cluster.id)
+  const causes = isExplained ? [] : describeCauses(alert, i18n)
+  const nextStep = isExplained ? '' : describeNextStep(alert, i18n)
   const target = getTargetPath(alert)
   const since = kind === 'down' && rows.length === 1 ? time(rows[0]?.details.since) : ''
   const details = [
@@ -111,7 +115,7 @@ function AlertBanner({ alert }: { alert: Alert }) {
               </span>
             )
           )}
-          {target !== path && (
+          {target !== path && !isExplained && (
             <Link href={target} className={classes.action}>
               {t(`alert.${kind === 'unreachable' ? 'inspect' : link}`)}
             </Link>
