@@ -11,8 +11,10 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from cryptography import x509
+
 from hasys.api.client import Client, join_manager, keep_servers, load_context
-from hasys.api.client.caller_certificate_identity import MANAGER
+from hasys.api.client.caller_certificate_identity import MANAGER, parse_subject
 from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import RESOURCE_KINDS
 from hasys.api.schema.user_roles import MANAGER_GROUP_PREFIX, Permissions, manager_administrators_group
@@ -22,7 +24,6 @@ from hasys.manager.outages.no_quorum_polling import merge_responses, probe_serve
 from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
-from hasys.node.pki import common_name, organizational_unit, read_certificate
 from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
@@ -365,10 +366,11 @@ class ClusterRegistry:
 
 
 def _read_manager_name(certificate_file: Path) -> str:
-    with suppress(HasysError):  # The task that follows the cluster reports an unreadable certificate.
-        certificate = read_certificate(certificate_file)
-        if organizational_unit(certificate) == MANAGER:
-            return common_name(certificate)
+    with suppress(OSError, ValueError):  # The task that follows the cluster reports an unreadable certificate.
+        subject = x509.load_pem_x509_certificate(certificate_file.read_bytes()).subject
+        attributes = parse_subject(subject.rfc4514_string().encode())
+        if attributes.get("OU") == MANAGER:
+            return attributes.get("CN", "")
     return ""
 
 
