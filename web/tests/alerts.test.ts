@@ -51,6 +51,13 @@ test('intentional states raise no alert', () => {
   expect(kindsOf(groups)).toEqual([])
 })
 
+test('under the policy safe, only a missing standby raises an alert', () => {
+  const cluster = { view: { quorum: true, policy: 'safe' } }
+  expect(kindsOf([group('web', { redundant: false })], cluster)).toEqual([])
+  const hindered = { redundant: false, hindered: { n2: 'its replica is behind' } }
+  expect(kindsOf([group('web', hindered)], cluster)).toEqual(['alone'])
+})
+
 test('500 groups with the same cause make one short alert', () => {
   const groups = Array.from({ length: 500 }, (_, index) => group(`g${100 + index}`, down))
   expect(textsOf(groups, { nodes: [{ name: 'n2', state: 'Lost' }] })).toEqual([

@@ -53,9 +53,14 @@ export function getLostNodes(cluster: Cluster): string[] {
   return [...cluster.nodes.values()].filter((node) => node.state === 'Lost').map((node) => node.name)
 }
 
-/** Return whether the group lacks a standby that it should have. A pause or a single node is intentional. */
-function hasLostRedundancy({ condition, view }: GroupRow): boolean {
+/**
+ * Return whether the group lacks a standby that it should have. A pause, a single node and the manual takeover of the
+ * policy `safe` are intentional.
+ */
+function hasLostRedundancy(cluster: Cluster, { condition, view }: GroupRow): boolean {
   if (condition !== 'alone' || view.redundant || view.inMaintenance) return false
+  const hasStandby = Object.values(view.nodes).includes('Standby') && !Object.keys(view.hindered).length
+  if (cluster.view?.policy === 'safe' && hasStandby) return false
   return Object.keys({ ...view.nodes, ...view.hindered }).length > 1
 }
 
@@ -89,7 +94,7 @@ function getClusterAlerts(cluster: Cluster, rows: GroupRow[], failoversAfter: nu
   addGroups('down', (row) => row.condition === 'failed')
   addGroups('moving', (row) => row.condition === 'moving')
   addGroups('degraded', (row) => row.condition === 'degraded' && !row.acknowledged && !row.view.inMaintenance)
-  addGroups('alone', (row) => !row.acknowledged && hasLostRedundancy(row))
+  addGroups('alone', (row) => !row.acknowledged && hasLostRedundancy(cluster, row))
   // The alerts of the groups name the lost nodes. This one is for a node that no group needs, like a witness.
   const isNeeded = (node: string) =>
     rows.some(({ view }) => !view.stopped && !view.redundant && (node in view.nodes || node in view.hindered))
