@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable
 
 from playwright.sync_api import Locator, Page, expect
 
-from tests import ROOT
+from tests.e2e.browser.page_texts import page_text
 
 TASK_TIMEOUT_MS = 240_000
 """The time within which a task must end. It allows for a database that starts on a busy machine."""
@@ -17,15 +16,8 @@ Approve = Callable[[str], object]
 """Runs ``hasys approve`` with the code that it is given."""
 
 
-def ui_text(language: str, key: str, **values: str) -> str:
-    """Return a text of the page, such as ``protect.start``."""
-    file, _, name = key.partition(".")
-    text: str = json.loads((ROOT / f"web/src/i18n/{language}/{file}.json").read_text("utf-8"))[name]
-    return re.sub(r"\{\{(\w+)\}\}", lambda match: values[match[1]], text)
-
-
 def click(scope: Page | Locator, language: str, key: str) -> None:
-    scope.get_by_role("button", name=ui_text(language, key), exact=True).click()
+    scope.get_by_role("button", name=page_text(language, key), exact=True).click()
 
 
 def approve_task(page: Page, approve: Approve) -> None:
@@ -49,17 +41,17 @@ def finish_task(page: Page, language: str, approve: Approve | None = None, state
 
 def describe_service(page: Page, language: str, *, node: str, unit: str, address: str, name: str) -> None:
     """Open New service as an administrator, pick a running service, and enter its display name and address."""
-    page.get_by_role("navigation").get_by_role("link", name=ui_text(language, "menu.new")).click()
+    page.get_by_role("navigation").get_by_role("link", name=page_text(language, "menu.new")).click()
     page.get_by_role("radio", name=node, exact=True).check()
     page.get_by_role("radio", name=unit, exact=True).check(timeout=TASK_TIMEOUT_MS)
-    page.get_by_label(ui_text(language, "settings.displayName")).fill(name)
-    page.get_by_label(ui_text(language, "protect.address"), exact=True).fill(address)
+    page.get_by_label(page_text(language, "settings.displayName")).fill(name)
+    page.get_by_label(page_text(language, "protect.address"), exact=True).fill(address)
 
 
 def wait_for_proposal(page: Page, language: str) -> Locator:
     """Return the panel with the proposal. Fail at once if the page reports obstacles instead."""
-    proposal = page.get_by_role("region", name=ui_text(language, "proposal.title"), exact=True)
-    obstacles = page.get_by_role("alert").filter(has_text=ui_text(language, "proposal.obstacles"))
+    proposal = page.get_by_role("region", name=page_text(language, "proposal.title"), exact=True)
+    obstacles = page.get_by_role("alert").filter(has_text=page_text(language, "proposal.obstacles"))
     expect(proposal.or_(obstacles)).to_be_visible(timeout=TASK_TIMEOUT_MS)
     assert not obstacles.count(), obstacles.inner_text()
     return proposal
@@ -80,7 +72,7 @@ def protect_service(
     ``name`` is the display name. The caller answers a request for the password, with ``page.add_locator_handler``.
     """
     describe_service(page, language, node=node, unit=unit, address=address, name=name)
-    group = page.get_by_label(ui_text(language, "settings.technicalName")).input_value()
+    group = page.get_by_label(page_text(language, "settings.technicalName")).input_value()
     click(page, language, "proposal.preview")
     expect(wait_for_proposal(page, language)).to_contain_text(data_directory)
     click(page, language, "protect.start")
@@ -91,7 +83,7 @@ def protect_service(
 
 def unprotect_service(page: Page, language: str, group: str, approve: Approve | None = None) -> None:
     """Remove the protection of the group whose settings the page shows."""
-    page.get_by_role("tab", name=ui_text(language, "settings.tab_remove")).click()
+    page.get_by_role("tab", name=page_text(language, "settings.tab_remove")).click()
     click(page, language, "settings.unprotect")
     dialog = page.get_by_role("dialog")
     dialog.get_by_role("textbox").fill(group)

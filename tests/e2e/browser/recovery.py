@@ -2,28 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable
 
 from playwright.sync_api import Locator, Page, expect
 
-from tests import ROOT
+from tests.e2e.browser.page_texts import button, page_text
 
 TASK_TIMEOUT_MS = 90_000
 Approve = Callable[[str], object]
 """A function that runs ``hasys approve`` with the given code on a node."""
-
-
-def page_text(language: str, key: str, /, **values: str) -> str:
-    """Return a text of the page, such as ``recovery.title``."""
-    file, _, name = key.partition(".")
-    text: str = json.loads((ROOT / f"web/src/i18n/{language}/{file}.json").read_text("utf-8"))[name]
-    return re.sub(r"\{\{(\w+)\}\}", lambda match: values[match[1]], text)
-
-
-def button(within: Page | Locator, language: str, key: str) -> Locator:
-    return within.get_by_role("button", name=page_text(language, key), exact=True)
 
 
 def confirm(dialog: Locator, language: str, word: str, key: str) -> None:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from playwright.sync_api import Locator, Page, expect
 
 from hasys.lab.shell import until
-from tests.e2e.browser.recovery import page_text
+from tests.e2e.browser.page_texts import page_text
 
 TASK_SECONDS = 180.0
 PATCH_SECONDS = 900.0

@@ -19,7 +19,8 @@ from hasys.lab.shell import LabError, until
 from tests.e2e.browser import protecting
 from tests.e2e.browser.conftest import UI_TIMEOUT_MS
 from tests.e2e.browser.navigation import visit
-from tests.e2e.browser.protecting import click, finish_task, ui_text
+from tests.e2e.browser.page_texts import page_text
+from tests.e2e.browser.protecting import click, finish_task
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
@@ -100,7 +101,7 @@ def test_mariadb_keeps_its_data_through_protection_a_module_change_and_removal(
         assert query(servers, ADDRESS, "insert into orders values ('mouse')") == ["keyboard", "mouse"]
 
         visit(page, f"/clusters/demo/groups/{group}/settings?tab=module")
-        page.get_by_text(ui_text("ko", "new.advanced"), exact=True).click()
+        page.get_by_text(page_text("ko", "new.advanced"), exact=True).click()
         page.get_by_role("switch").uncheck(force=True)
         click(page, "ko", "proposal.preview")
         protecting.wait_for_proposal(page, "ko")

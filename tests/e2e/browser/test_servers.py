@@ -17,7 +17,7 @@ from hasys.lab.cluster import group_manifest, hasys_command
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests.e2e.browser import servers as flows
-from tests.e2e.browser.recovery import page_text
+from tests.e2e.browser.page_texts import page_text
 from tests.e2e.browser.servers import Rights, click, open_nodes, wait_for
 from tests.e2e.manual import browser as ui
 from tests.proofs import proves

@@ -17,7 +17,7 @@ from playwright.sync_api import Browser, Page, expect
 from hasys.lab.shell import in_netns, until
 from tests.e2e.browser import protecting, recovery
 from tests.e2e.browser import servers as server_flows
-from tests.e2e.browser.recovery import button, page_text
+from tests.e2e.browser.page_texts import button, page_text
 from tests.e2e.manual import browser as ui
 from tests.e2e.manual.servers import ADDRESSES, WAIT_SECONDS, Servers
 from tests.support.manager.notifications.mailbox import Mailbox
