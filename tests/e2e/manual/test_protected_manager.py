@@ -17,4 +17,4 @@ def test_protected_manager(servers: Servers, page: Reader) -> None:
     assert "https://192.0.2.50:7443/enter#" in page.run_through("hasys manager link")
     page.run_rest()
     assert "./manager.db" in servers["n2"].run("tar -tzf /root/hasys-manager.tar.gz").output
-    assert "https://n2:7443/enter#" in servers["n2"].run("hasys manager link").output
+    assert "https://n1:7443/enter#" in servers["n1"].run("hasys manager link").output
