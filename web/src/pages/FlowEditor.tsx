@@ -29,7 +29,7 @@ import { groupPath, groupSettingsPath } from '../state/url'
 import { Arrow, type ArrowEdge } from './flow/Arrow'
 import { CriticalPathSummary, useStartDurations } from './flow/CriticalPathSummary'
 import classes from './flow/Flow.module.css'
-import { useFlowLayout } from './flow/layout'
+import { HEIGHT, useFlowLayout, WIDTH } from './flow/layout'
 import { getKindIcon, Step, type StepNode } from './flow/Step'
 
 const CONTROL_LABELS = {
@@ -232,6 +232,8 @@ function Canvas({ draft, faults, states, startDurations, criticalPath, onOpen }:
         id: name,
         type: 'step',
         position: layout.steps.get(name) ?? { x: 0, y: 0 },
+        // React Flow hides a new node object until it has measured it, and every render creates new objects.
+        measured: { width: WIDTH, height: HEIGHT },
         draggable: false,
         deletable: false,
         data: {
