@@ -121,7 +121,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
   const error = validation.error ?? (result ? null : saveMutation.error)
   const errorLines = error instanceof ValidationError ? error.faults.map(describeFault) : [error?.message]
   return (
-    <div className={classes.bar}>
+    <div className={classes.bar} data-idle={!changes.length || undefined}>
       <span className="quiet">{t('review.changes', { count: changes.length })}</span>
       <span className="row">
         <Button variant="default" disabled={!changes.length} onClick={discard}>
