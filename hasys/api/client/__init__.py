@@ -287,7 +287,7 @@ class Client(ServerPool):
         """Return a task of a node with its output. Raise ``NotFound``, or ``Refused`` if the node does not respond."""
         return await self.call("/hasys.v1.Tasks/Get", api_pb2.TaskRequest(node=node, id=task_id), api_pb2.Task, timeout)
 
-    async def tasks(self, node: str, *, timeout: float = TIMEOUT) -> list[api_pb2.Task]:
+    async def tasks(self, node: str, *, timeout: float = TIMEOUT) -> Sequence[api_pb2.Task]:
         """Return the tasks of a node without their input and output, newest first."""
         request = api_pb2.ListTasksRequest(node=node)
         return list((await self.call("/hasys.v1.Tasks/List", request, api_pb2.ListTasksResponse, timeout)).tasks)
