@@ -84,9 +84,15 @@ function NodeContent({
                 count: activeGroups.length,
                 groups: activeGroups.sort().join(', '),
               })
-            : t('node.idle', { node: node.name })}{' '}
-        {warnings.length > 0 && <b className="warn">{warnings.join('; ')}</b>}
+            : t('node.idle', { node: node.name })}
       </p>
+      {warnings.map((warning) => (
+        <p key={warning} className="warn">
+          <b>
+            {node.name}: {warning}
+          </b>
+        </p>
+      ))}
       {!isNodeRunning(node) && administration}
       <MetricCharts cluster={cluster.id} node={node.name} />
       <div className="tiles">
