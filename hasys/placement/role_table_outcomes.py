@@ -116,7 +116,7 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
     builder.set_group_assignment(
         name,
         group.assignment.move_to(
-            node, msg("placement.was_unassigned", "the group had no node"), operation=operation, revoke=False
+            node, msg("placement.was_unassigned", "it was not running on any node"), operation=operation, revoke=False
         ),
     )
     builder.add_group_event(
