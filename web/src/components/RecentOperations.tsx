@@ -32,7 +32,7 @@ export function RecentOperations({
     retry: false,
   }).data?.operations
   const visible = (operations ?? [])
-    .filter((operation) => operation.spec?.type !== Type.Fence)
+    .filter((operation) => operation.spec?.type !== Type.Fence && !operation.spec?.internal)
     .sort((a, b) => getCreationTime(b) - getCreationTime(a))
     .slice(0, MAX_OPERATIONS)
   return (
