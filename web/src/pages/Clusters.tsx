@@ -120,7 +120,7 @@ function useColumns(): Column<Row>[] {
       {
         id: 'bound',
         header: t('clusters.bound'),
-        width: 130,
+        width: 180,
         minViewport: 1200,
         cell: (row) => row.cluster.view?.failoverBound && duration(row.cluster.view.failoverBound),
       },
