@@ -9,7 +9,7 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.kinds import RESOURCES, ref_of, unwrap
 from hasys.api.schema.render import manifest_of
 from hasys.model.coded_messages import msg
 from hasys.model.protected_paths import is_within
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """The PATH of the programs that a node starts."""
 _COMMAND_FIELDS = ("command", "start", "stop", "status")
-_DATA_FIELDS = {"SharedDisk": "mountPoint", "ReplicatedVolume": "mountPoint", "ReplicatedDirectory": "path"}
 
 
 async def find_missing_programs(
@@ -52,9 +51,13 @@ async def find_missing_programs(
 def _list_programs(objects: Sequence[pb.Object]) -> Iterator[tuple[str, str, tuple[str, ...]]]:
     """Yield each node with each program that it needs, and the paths at which the program may be."""
     for group in (obj.group for obj in objects if obj.HasField("group")):
-        members = [manifest_of(obj) for obj in objects if ref_of(obj).group == group.metadata.name]
-        data = [item["spec"][_DATA_FIELDS[item["kind"]]] for item in members if item["kind"] in _DATA_FIELDS]
-        for program, candidates in (found for item in members for found in _find_commands(item["spec"])):
+        members = [obj for obj in objects if ref_of(obj).group == group.metadata.name]
+        data = [
+            kind.mount_point(unwrap(obj))
+            for obj in members
+            if (kind := RESOURCES.get(ref_of(obj).kind)) is not None and kind.mount_point is not None
+        ]
+        for program, candidates in (found for obj in members for found in _find_commands(manifest_of(obj)["spec"])):
             # A program among the group's data appears on a node only when the group starts there.
             if not any(is_within(path, directory) for path in candidates for directory in data):
                 yield from ((node.name, program, candidates) for node in group.spec.nodes)

@@ -56,7 +56,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/group_teardown.py", "reconciler/two_node_standby_groups_sender.py",
         "resources/registry.py", "store/leader/placement_input_conversion.py", "store/backup_restore.py",
         "workflows/volumes/", "workflows/replica_rebuild.py",
-        "node/volumes/",
+        "node/volumes/", "reconciler/volume_metrics.py",
         "cli/commands/protect/proposal.py", "workflows/unprotect.py",
         "workflows/module_rollback.py",
     ),
