@@ -72,6 +72,7 @@ EXAMPLES: dict[str, list[str]] = {
     "manager invite": ["hasys manager invite office --ceiling editor --grant"],
     "manager join": ["hasys manager join TOKEN"],
     "manager link": ["hasys manager link kim"],
+    "manager reset-second-factor": ["hasys manager reset-second-factor kim"],
     "manager protect": ["hasys manager protect --address 192.0.2.50"],
     "manager unprotect": ["hasys manager unprotect"],
     "manager list": ["hasys manager list"],

@@ -245,6 +245,12 @@ COMMANDS = {
         msg("help_summary.run", "Run a command on a node and record it in the history."),
         _OPERATE,
     ),
+    "approve": LazyCommand(
+        "hasys.cli.commands.approve",
+        "approve",
+        msg("help_summary.approve", "Review and run a task requested in the web manager."),
+        _OPERATE,
+    ),
     "postgresql": LazyCommand(
         "hasys.cli.commands.postgresql",
         "postgresql",
@@ -316,12 +322,6 @@ COMMANDS = {
         "site",
         msg("help_summary.site", "Move the cluster between sites, or recover from a site loss."),
         _RECOVER,
-    ),
-    "approve": LazyCommand(
-        "hasys.cli.commands.approve",
-        "approve",
-        msg("help_summary.approve", "Review and run a task requested in the web manager."),
-        _OPERATE,
     ),
     "support": LazyCommand(
         "hasys.cli.commands.support",
