@@ -15,7 +15,7 @@ interface BusinessGroupSelectProps {
 }
 
 /** Render a selector with the tree of business groups. Render nothing if no group has the label. */
-export function BusinessGroupSelect({ rows, selected, onSelect }: BusinessGroupSelectProps) {
+export default function BusinessGroupSelect({ rows, selected, onSelect }: BusinessGroupSelectProps) {
   const { t } = useI18n()
   const tree = useMemo(() => new Map(listBusinessGroups(rows).map((entry) => [entry.path, entry])), [rows])
   if (!tree.size && !selected) return null

@@ -5,9 +5,8 @@ import IconUserCheck from '@tabler/icons-react/icons/IconUserCheck'
 import type { TFunction } from 'i18next'
 import { lazy, Suspense, useMemo, useState } from 'react'
 import { Link } from 'wouter'
-import { AddCluster } from '../components/AddCluster'
-import { BusinessGroupSelect } from '../components/BusinessGroupSelect'
 import { Counters } from '../components/Counters'
+import { Deferred } from '../components/Deferred'
 import { Health } from '../components/Health'
 import { NodeLoad } from '../components/NodeLoad'
 import { type Column, Table } from '../components/Table'
@@ -29,6 +28,11 @@ import { isAccessDenied } from '../state/snapshot'
 import { groupPath, nodePath, useUrlParam } from '../state/url'
 import { useVisitor } from '../state/visitor'
 
+// These load after the first render, because they bring large controls that nothing else on this page uses.
+const AddCluster = lazy(() =>
+  import('../components/AddCluster').then(({ AddCluster }) => ({ default: AddCluster })),
+)
+const BusinessGroupSelect = lazy(() => import('../components/BusinessGroupSelect'))
 const NoAccess = lazy(() => import('../components/NoAccess'))
 
 /**
@@ -81,7 +85,9 @@ export default function Overview() {
           onSelect={setState}
         />
         <div className="row wrap" style={{ flexGrow: 1, justifyContent: 'flex-end' }}>
-          <BusinessGroupSelect rows={allRows} selected={businessGroup} onSelect={setBusinessGroup} />
+          <Deferred>
+            <BusinessGroupSelect rows={allRows} selected={businessGroup} onSelect={setBusinessGroup} />
+          </Deferred>
           <SearchInput query={query} onChange={setQuery} />
         </div>
       </div>
@@ -121,7 +127,11 @@ function EmptyState({ totalRows }: { totalRows: number }) {
   return (
     <div className="stack" style={{ alignItems: 'center' }}>
       {t(administrator ? 'overview.first' : 'clusters.none')}
-      {administrator && <AddCluster />}
+      {administrator && (
+        <Suspense>
+          <AddCluster />
+        </Suspense>
+      )}
     </div>
   )
 }
