@@ -146,7 +146,7 @@ def test_help_links_of_the_manager_follow_its_page_and_language(page: Page, url:
     expect(page.get_by_role("link", name="Help", exact=True)).to_have_attribute("href", "/help/index.html")
     page.get_by_role("link", name="Users").click()
     link = page.get_by_role("link", name="Help for this page")
-    expect(link).to_have_attribute("href", "/help/guides/web-manager.html#add-users")
+    expect(link).to_have_attribute("href", "/help/guides/manager-access.html#grant-change-or-revoke-a-role")
 
     page.get_by_role("button", name="한국어").click()
     expect(page.get_by_role("link", name="도움말", exact=True)).to_have_attribute("href", "/help/ko/index.html")
@@ -155,7 +155,8 @@ def test_help_links_of_the_manager_follow_its_page_and_language(page: Page, url:
     manual = opened.value
     manual.wait_for_load_state()
     expect(manual.locator("html")).to_have_attribute("lang", "ko")
-    expect(manual.locator("h2:target")).to_contain_text("사용자 추가하기")
+    expect(manual.locator("h2:target")).to_contain_text("최대 역할 선택하기")
+    manual.goto(manual.url.replace("manager-access", "web-manager"))
     widths = manual.locator("article img").evaluate_all("images => images.map(image => image.naturalWidth)")
     assert widths
     assert all(widths)
