@@ -155,7 +155,7 @@ def test_help_links_of_the_manager_follow_its_page_and_language(page: Page, url:
     manual = opened.value
     manual.wait_for_load_state()
     expect(manual.locator("html")).to_have_attribute("lang", "ko")
-    expect(manual.locator("h2:target")).to_contain_text("최대 역할 선택하기")
+    expect(manual.locator("h2:target")).to_contain_text("역할 부여, 변경, 회수하기")
     manual.goto(manual.url.replace("manager-access", "web-manager"))
     widths = manual.locator("article img").evaluate_all("images => images.map(image => image.naturalWidth)")
     assert widths
