@@ -289,7 +289,7 @@ def test_notifications(servers: Servers, page: Reader, admin: Page) -> None:
 
     admin.reload()
     ui.click(admin, "Delete on-call")
-    expect(admin.get_by_text("No contacts are configured")).to_be_visible()
+    expect(admin.get_by_text("No contacts exist yet")).to_be_visible()
     expect(rules).not_to_contain_text("on-call")
 
 
