@@ -20,6 +20,6 @@ def test_capture_screenshots_for_the_manual(page: Page, language: str) -> None:
     page.add_style_tag(content="section[aria-label='Demo'], section[aria-label='데모'] { display: none }")
     expect(page.get_by_text("10.77.0.101")).to_be_visible()
     page.screenshot(path=SCREENSHOT_DIR / f"overview-{language}.png")
-    page.get_by_role("table").get_by_text("report", exact=True).click()
-    expect(page.get_by_role("heading", name="report")).to_be_visible()
+    page.get_by_role("table").get_by_text("web", exact=True).click()
+    expect(page.get_by_role("heading", name="web")).to_be_visible()
     page.screenshot(path=SCREENSHOT_DIR / f"group-{language}.png")
