@@ -129,7 +129,7 @@ class Manager:
             ),
             service_methods(
                 People(accounts, sessions, clusters, sign_on),
-                AccessLevel.CONFIRMED_ADMINISTRATOR,  # Whoever controls an account has its rights in the clusters.
+                AccessLevel.CONFIRMED_ADMINISTRATOR,  # Control of an account gives its rights in the clusters.
                 list=AccessLevel.ADMINISTRATOR,
                 log=AccessLevel.ADMINISTRATOR,
             ),

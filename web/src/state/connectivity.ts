@@ -45,7 +45,7 @@ export function isReporting(cluster: Cluster, node: NodeView | undefined): node 
 }
 
 /** Return the node's metrics, unless they may be outdated. */
-export function getCurrentFigures(cluster: Cluster, node: NodeView | undefined): NodeFigures | undefined {
+export function getCurrentMetrics(cluster: Cluster, node: NodeView | undefined): NodeFigures | undefined {
   return isReporting(cluster, node) && !node.agentDown ? node.figures : undefined
 }
 
@@ -70,7 +70,7 @@ export function getPublicInterfaces(group: Pick<GroupNews, 'interfaces'>, node: 
 
 export function getPublicCable(cluster: Cluster, nodeName: string, name: string): Cable {
   const node = cluster.nodes.get(nodeName)
-  const figures = getCurrentFigures(cluster, node)
+  const figures = getCurrentMetrics(cluster, node)
   const addresses = Object.entries(figures?.addresses ?? {})
     .filter(([address, owner]) => owner === name && !address.startsWith('fe80:'))
     .map(([address]) => address)
@@ -112,7 +112,7 @@ export function getGateways(cluster: Cluster, ports: readonly { node: string; na
       verdicts.set(address, verdict)
       const fault = node?.networkFaults[port.name]
       // A node whose own cable has failed knows nothing about the gateway.
-      if (!getCurrentFigures(cluster, node) || fault === 'LINK' || fault === 'SILENT') continue
+      if (!getCurrentMetrics(cluster, node) || fault === 'LINK' || fault === 'SILENT') continue
       // An interface has no fault while one of its gateways responds.
       const isOnlyOneDown = responds === false && gateways.some((other) => other.responds)
       if (fault === 'GATEWAY' || isOnlyOneDown) verdict.unreached.push(port.node)
@@ -144,7 +144,7 @@ function getPeers(cluster: Cluster, node: NodeView): NodeView[] {
 export function getHeartbeatCables(cluster: Cluster, nodeName: string): Cable[] {
   const node = cluster.nodes.get(nodeName)
   if (!node || cluster.nodes.size < 2) return []
-  const figures = getCurrentFigures(cluster, node)
+  const figures = getCurrentMetrics(cluster, node)
   return node.addresses.map((address, network) => {
     const name = figures?.addresses[address] ?? ''
     const status = isReporting(cluster, node) ? getHeartbeatStatus(cluster, node, network) : UNKNOWN
@@ -153,7 +153,7 @@ export function getHeartbeatCables(cluster: Cluster, nodeName: string): Cable[] 
 }
 
 function hasNoLink(cluster: Cluster, node: NodeView, network: number): boolean {
-  const figures = getCurrentFigures(cluster, node)
+  const figures = getCurrentMetrics(cluster, node)
   const name = figures?.addresses[node.addresses[network] ?? ''] ?? ''
   return node.networkFaults[name] === 'LINK' || Boolean(figures?.linksDown.includes(name))
 }

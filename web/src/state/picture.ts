@@ -5,7 +5,7 @@ import type { NodeFigures } from '../generated/hasys/v1/monitors_pb'
 import {
   type Cable,
   type Gateway,
-  getCurrentFigures,
+  getCurrentMetrics,
   getGateways,
   getHeartbeatCables,
   getNetworkStatus,
@@ -109,7 +109,7 @@ export function getServer(cluster: Cluster, group: GroupNews, view: GroupView, n
     role,
     virtualIps: role === 'Active' && (hasAddress || view.heldBy || instance) ? view.addresses : [],
     share: isMeasured(cluster) ? instance?.percent : undefined,
-    figures: getCurrentFigures(cluster, node),
+    figures: getCurrentMetrics(cluster, node),
     isDiskFailed: isReporting(cluster, node) && node.diskFailed,
     publicCables: getPublicInterfaces(group, name).map((port) => getPublicCable(cluster, name, port)),
     heartbeatCables: getHeartbeatCables(cluster, name),

@@ -2,7 +2,7 @@
 import { durationMs, timestampMs } from '@bufbuild/protobuf/wkt'
 import type { GroupView, ResourceView } from '../generated/hasys/v1/api_pb'
 import type { VolumeFigures } from '../generated/hasys/v1/monitors_pb'
-import { getCurrentFigures, isMeasured, isReporting, type Status, UNKNOWN } from './connectivity'
+import { getCurrentMetrics, isMeasured, isReporting, type Status, UNKNOWN } from './connectivity'
 import { type Condition, compareConditions } from './health'
 import type { Resource } from './objects'
 import type { Cluster } from './snapshot'
@@ -204,7 +204,7 @@ function findPeer(volume: VolumeFigures | undefined, node: string) {
 }
 
 function describeVolume({ cluster, resource, nodes, uid }: Context): Description {
-  const getVolume = (node: string) => getCurrentFigures(cluster, cluster.nodes.get(node))?.volumes[uid]
+  const getVolume = (node: string) => getCurrentMetrics(cluster, cluster.nodes.get(node))?.volumes[uid]
   const primary = [resource.node, ...nodes].find((node) => getVolume(node)?.role === 'Primary') ?? ''
   const replicas = nodes.map((node): Replica => {
     const volume = getVolume(node)

@@ -89,7 +89,7 @@ export function applyAsTask(
 
 /** Submit a task without showing it, for a page that presents its approval and its progress itself. */
 export async function submitTask(cluster: string, { node, ...spec }: TaskSpec): Promise<Task> {
-  // The role is read anew, because a cached one may be missing or outdated.
+  // The role is read again, because a cached one may be missing or outdated.
   const role = (await rpc(Status.method.get, { noWait: true }, cluster)).cluster?.role
   const request = {
     node,
