@@ -1,5 +1,7 @@
 """The states of a task, which is a ``hasys`` command that a node runs on request."""
 
+from hasys.model.coded_messages import msg
+
 WAITING = "WaitingForApproval"
 RUNNING = "Running"
 SUCCEEDED = "Succeeded"
@@ -11,3 +13,13 @@ INTERRUPTED = "Interrupted"
 """The machine restarted, or the runner was killed, before the command ended."""
 
 UNFINISHED = (WAITING, RUNNING)
+
+
+def describe_not_waiting(task_id: str, state: str) -> str:
+    """Return why a task in this state cannot be approved."""
+    return msg(
+        "task.not_waiting",
+        "task {id} is not waiting for approval ({state}): request it again in the web manager",
+        id=task_id,
+        state=state,
+    )

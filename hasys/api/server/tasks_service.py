@@ -27,7 +27,7 @@ from hasys.api.server.task_directory import TaskDirectory
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
-from hasys.model.task_states import CANCELLED, RUNNING, UNFINISHED, WAITING
+from hasys.model.task_states import CANCELLED, RUNNING, UNFINISHED, WAITING, describe_not_waiting
 from hasys.v1 import api_pb2 as api
 
 log = logging.getLogger("hasys.tasks")
@@ -116,14 +116,7 @@ class TasksService:
                 task.approver = call.caller.actor
                 self._start(directory, task)
             elif not task.approver:  # Otherwise this is a repeated request.
-                raise Refused(
-                    msg(
-                        "task.not_waiting",
-                        "task {id} is not waiting for approval ({state}): request it again in the web manager",
-                        id=task.id,
-                        state=task.state,
-                    )
-                )
+                raise Refused(describe_not_waiting(task.id, task.state))
             return _without_input(task)
 
         return await self._in_thread(start)

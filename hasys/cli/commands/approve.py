@@ -18,7 +18,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
-from hasys.model.task_states import RUNNING, SUCCEEDED, WAITING
+from hasys.model.task_states import RUNNING, SUCCEEDED, WAITING, describe_not_waiting
 from hasys.v1 import api_pb2 as api
 
 _POLL_SECONDS = 0.3
@@ -44,14 +44,7 @@ def approve(code: str | None, reject: bool, yes: bool) -> None:
         return
     task = run_with_client(lambda cluster: _find(cluster, code.strip().lower()))
     if task.state != WAITING:
-        raise Refused(
-            msg(
-                "task.not_waiting",
-                "task {id} is not waiting for approval ({state}): request it again in the web manager",
-                id=task.id,
-                state=task.state,
-            )
-        )
+        raise Refused(describe_not_waiting(task.id, task.state))
     if reject:
         run_with_client(lambda cluster: cluster.cancel_task(task))
         echo(msg("cli_approve.rejected", "Rejected task {id}.", id=task.id))
