@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+FAILOVER_OPTIONS = 25
+"""The cluster supports the options for shorter outages and faster directories that levels.md lists."""
 ADMIN_CEILING = 24
 """A web manager can have the ceiling Administrator. Older members treat that ceiling as Editor."""
 POLICY_CHANGES = 23
@@ -66,7 +68,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = ADMIN_CEILING
+HIGHEST_FEATURE_LEVEL = FAILOVER_OPTIONS
 """The highest level of a feature or an operation type in this module."""
 
 

@@ -109,6 +109,13 @@ def _is_same_address(address: str, other: str) -> bool:
         return False
 
 
+def _feature_level(vip: pb.VirtualIP) -> tuple[str, int] | None:
+    """Return the feature of ``vip`` that needs the highest cluster level, with that level."""
+    if vip.spec.nodes:
+        return msg("feature.virtual_ip_nodes", "limiting a VirtualIP to some nodes"), cluster_level.SITE_TAKEOVER
+    return None
+
+
 def _format_interface(vip: pb.VirtualIP) -> str:
     per_node = vip.spec.interface.per_node
     return ",".join(f"{node}:{per_node[node]}" for node in sorted(per_node)) or vip.spec.interface.name
@@ -120,11 +127,7 @@ KIND = ResourceKind[pb.VirtualIP](
     plural="virtualips",
     aliases=("vip", "vips"),
     message=pb.VirtualIP,
-    feature_level=lambda vip: (
-        (msg("feature.virtual_ip_nodes", "limiting a VirtualIP to some nodes"), cluster_level.SITE_TAKEOVER)
-        if vip.spec.nodes
-        else None
-    ),
+    feature_level=_feature_level,
     check_in_state=_check_against_state,
     claims=lambda vip: {"address": strip_prefix_length(vip.spec.address)},
     editable=("address", "interface", "announceInterval", "wayIn"),
