@@ -100,6 +100,8 @@ class Settings:
     """The seconds between two batches to a replica at another site."""
     announces_exclusions: bool = False
     """Whether every member understands :class:`hasys.directories.protocol.messages.ExclusionsInUse`."""
+    write_back: tuple[str, ...] = ()
+    """The names of the directories in write-back mode. Only a primary uses this, so a change restarts no worker."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -252,6 +254,8 @@ class State:
     """The directories that this worker holds. If the settings have others, the next worker uses those."""
     listed: int = 0
     """The approximate number of places in which a replica that is not in sync may differ."""
+    write_back: tuple[str, ...] = ()
+    """The names of the directories that this primary has mounted in write-back mode."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3527,6 +3527,21 @@ class ReplicatedDirectorySpec(_message.Message):
     ReadOnly: ReplicatedDirectorySpec.Standby.ValueType  # 0
     Hidden: ReplicatedDirectorySpec.Standby.ValueType  # 1
 
+    class _WriteMode:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _WriteModeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[ReplicatedDirectorySpec._WriteMode.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        WriteThrough: ReplicatedDirectorySpec._WriteMode.ValueType  # 0
+        WriteBack: ReplicatedDirectorySpec._WriteMode.ValueType  # 1
+
+    class WriteMode(_WriteMode, metaclass=_WriteModeEnumTypeWrapper):
+        """Selects what waits for the other replicas: every change (WriteThrough), or only fsync and synchronous writes (WriteBack)."""
+
+    WriteThrough: ReplicatedDirectorySpec.WriteMode.ValueType  # 0
+    WriteBack: ReplicatedDirectorySpec.WriteMode.ValueType  # 1
+
     PATH_FIELD_NUMBER: _builtins.int
     EXCLUDE_FIELD_NUMBER: _builtins.int
     FIRST_COPY_FIELD_NUMBER: _builtins.int
@@ -3536,6 +3551,7 @@ class ReplicatedDirectorySpec(_message.Message):
     ON_START_FAILURE_FIELD_NUMBER: _builtins.int
     COMPARE_EVERY_FIELD_NUMBER: _builtins.int
     BOTH_MAY_WRITE_FIELD_NUMBER: _builtins.int
+    WRITE_MODE_FIELD_NUMBER: _builtins.int
     path: _builtins.str
     """The directory that the application uses. The path is the same on every node."""
     first_copy: _builtins.str
@@ -3547,6 +3563,8 @@ class ReplicatedDirectorySpec(_message.Message):
     on_start_failure: Global___OnFailure.ValueType
     both_may_write: _builtins.bool
     """For two nodes with the policy alone-allowed. Both nodes write while the link is down, and the files of one side are set aside afterwards."""
+    write_mode: Global___ReplicatedDirectorySpec.WriteMode.ValueType
+    """With WriteBack, a failover can lose changes that were not synced, as a power loss does on a local disk. If absent, WriteThrough applies."""
     @_builtins.property
     def exclude(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Subdirectories, files and patterns that stay local to each node, such as 15/main/log, debian.cnf or *.pid."""
@@ -3569,10 +3587,11 @@ class ReplicatedDirectorySpec(_message.Message):
         on_start_failure: Global___OnFailure.ValueType = ...,
         compare_every: _duration_pb2.Duration | None = ...,
         both_may_write: _builtins.bool = ...,
+        write_mode: Global___ReplicatedDirectorySpec.WriteMode.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["compare_every", b"compare_every"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "both_may_write", b"both_may_write", "compare_every", b"compare_every", "exclude", b"exclude", "first_copy", b"first_copy", "join_limit", b"join_limit", "on_start_failure", b"on_start_failure", "path", b"path", "standby", b"standby"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "both_may_write", b"both_may_write", "compare_every", b"compare_every", "exclude", b"exclude", "first_copy", b"first_copy", "join_limit", b"join_limit", "on_start_failure", b"on_start_failure", "path", b"path", "standby", b"standby", "write_mode", b"write_mode"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

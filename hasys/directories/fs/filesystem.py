@@ -37,12 +37,14 @@ class FuseFileSystem:
         on_disk_error: Callable[[str], bool] = lambda _reason: False,
         name: str = "hasys",
         stable_inodes: bool = False,
+        write_back: bool = False,
     ) -> None:
         """Mount the file system. Requests wait until the event loop runs.
 
         ``on_ended`` is called when the mount has been unmounted or aborted. ``on_disk_error`` is called with each error
         of the local disk; if it returns True, another replica takes over and the request gets no reply. With
-        ``stable_inodes``, files have the same inode numbers on every replica, as an NFS server needs.
+        ``stable_inodes``, files have the same inode numbers on every replica, as an NFS server needs. With
+        ``write_back``, the kernel caches writes, and only a sync waits for the other replicas.
         """
         self._tree = disk.tree
         self._loop = loop
@@ -50,7 +52,7 @@ class FuseFileSystem:
         root = disk.tree.root.file
         assert root is not None
         fs_syscalls.enable_impersonation()
-        self.connection = FuseConnection(mount(path, root, name), self._on_unmounted)
+        self.connection = FuseConnection(mount(path, root, name), self._on_unmounted, write_back)
         self.connection.on_initialized = partial(increase_read_ahead, path)
         inode_numbers = StableInodeNumbers(disk.tree, loop) if stable_inodes else LocalInodeNumbers(disk.tree)
         context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers)

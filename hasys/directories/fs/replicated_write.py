@@ -14,7 +14,7 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.setid_bits import clear_setid_bits
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fs.tree import Node
-from hasys.directories.fuse.protocol import WRITE_KILL_SUIDGID, WRITE_OUT
+from hasys.directories.fuse.protocol import WRITE_CACHE, WRITE_KILL_SUIDGID, WRITE_OUT
 from hasys.directories.protocol.changes import Change, Written
 from hasys.directories.protocol.storage_interfaces import Replicator, TouchedRange
 
@@ -29,7 +29,8 @@ class ReplicatedWrite:
     3. :meth:`_write_locally` writes the data to the underlying file.
     4. :meth:`_send_changes_to_replicas` sends the change to the other replicas.
     5. :meth:`_on_acknowledged` replies to the kernel once every required replica has the change. For an ``O_DSYNC``
-       write, :meth:`_on_synced` replies instead, once the change is also on their disks.
+       write, :meth:`_on_synced` replies instead, once the change is also on their disks. In write-back mode, the
+       reply does not wait for the replicas, unless the file was opened with ``O_DSYNC`` or ``O_DIRECT``.
 
     The write can wait only before stages 2 and 5, which the replicator calls. The data is an argument and not an
     attribute, because a view of it would keep the connection from reusing its request buffer until the reply.
@@ -99,6 +100,8 @@ class ReplicatedWrite:
         """Write to the underlying file, and return the changes that were made. Raises ``OSError``."""
         tree, node, offset = self._context.tree, self._node, self._offset
         fd = tree.open(node)
+        if self._flags & WRITE_CACHE and self._context.connection.write_back:
+            return self._write_cached_pages(fd, data)
         self._count = (
             _write_as_caller(self._uid, self._gid, fd, data, offset) if self._uid else os.pwrite(fd, data, offset)
         )
@@ -109,11 +112,30 @@ class ReplicatedWrite:
             changes += clear_setid_bits(tree.open(node), tree.get_or_assign_id(node), stat)
         return changes
 
+    def _write_cached_pages(self, fd: int, data: memoryview) -> tuple[Change, ...]:
+        """Write pages from the kernel's write-back cache, and return the change. Raises ``OSError``.
+
+        The kernel ignores the count in the reply, so a short write must fail. It sends the modification time
+        separately, possibly first, so the write must keep that time. The file's owner stands in for the caller.
+        """
+        before = os.fstat(fd)
+        self._context.disk.record_write(self._node)
+        fs_syscalls.set_fs_identity(before.st_uid, before.st_gid)
+        try:
+            fs_syscalls.write_all(fd, data, self._offset)
+        finally:
+            fs_syscalls.set_fs_identity(0, 0)
+            os.utime(fd, ns=(before.st_atime_ns, before.st_mtime_ns))
+        self._count = len(data)
+        return (Written(self._id, self._offset, data, fs_syscalls.clamp_time(before.st_mtime_ns)),)
+
     def _send_changes_to_replicas(self, replicator: Replicator, changes: tuple[Change, ...]) -> None:
         """Send the changes, followed by an fsync if the file was opened with ``O_DSYNC`` or ``O_SYNC``."""
         if self._open_flags & os.O_DSYNC:
             replicator.after_change(changes, lambda: None)  # the reply waits for the fsync instead
             replicator.flush(self._id, not self._open_flags & _FULL_SYNC_FLAG, self._on_synced)
+        elif self._context.connection.replies_early and not self._open_flags & os.O_DIRECT:
+            replicator.after_change_early(changes, self._on_acknowledged)
         else:
             replicator.after_change(changes, self._on_acknowledged)
 

@@ -40,6 +40,9 @@ class NullReplicator:
     def after_change(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
         reply()
 
+    def after_change_early(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
+        self.after_change(changes, reply)
+
     def resend_range(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
         reply()
 
@@ -123,7 +126,7 @@ class RequestContext:
     ) -> None:
         """Record ``touched`` in the write-intent log, call ``apply``, and replicate the changes that it made.
 
-        Reply to the FUSE request when the replicas have them.
+        Reply to the FUSE request when the replicas have them or, in write-back mode, when they are on their way.
 
         ``node`` is the object that a failure may leave partly changed, and ``extent`` is the offset and length of the
         affected data. A write has the same stages, in :class:`hasys.directories.fs.replicated_write.ReplicatedWrite`.
@@ -138,13 +141,14 @@ class RequestContext:
         node: Node | None,
         extent: tuple[int, int],
     ) -> None:
-        """Make the change locally and send it. The replicator replies once the required replicas have it."""
+        """Make the change locally and send it. The replicator decides when the reply is due."""
         try:
             changes, payload = apply()
         except OSError as error:
             self.refuse(unique, error, replicator, node, *extent)
         else:
-            replicator.after_change(
+            after_change = replicator.after_change_early if self.connection.replies_early else replicator.after_change
+            after_change(
                 [change for change in changes if self._should_replicate(change)],
                 partial(self.connection.reply, unique, payload),
             )

@@ -33,11 +33,16 @@ _NO_REPLY_OPS = {Op.FORGET, Op.BATCH_FORGET}
 class FuseConnection:
     """The connection to the kernel for one mount.
 
-    The native fast path accesses ``fd``, :meth:`ready`, :meth:`handle` and :meth:`refuse` by name.
+    The native fast path accesses ``fd``, ``write_back``, ``replies_early``, :meth:`ready`, :meth:`handle` and
+    :meth:`refuse` by name.
     """
 
-    def __init__(self, fd: int, on_ended: Callable[[], None]) -> None:
+    def __init__(self, fd: int, on_ended: Callable[[], None], write_back: bool = False) -> None:
         self.fd = fd
+        self.write_back = write_back
+        """Whether the kernel caches writes. It then also keeps the size and the modification time of each file."""
+        self.replies_early = write_back
+        """Whether a change is answered before it is replicated. Unlike ``write_back``, this may change at any time."""
         self.handlers: dict[int, Handler] = {}
         """The handlers by operation. An operation without one fails with ENOSYS, which the kernel remembers."""
         self.on_initialized: Callable[[], None] = lambda: None
@@ -115,7 +120,7 @@ class FuseConnection:
         if major != MAJOR:
             self.refuse(unique, errno.EPROTO)
             return
-        self.features, reply = negotiate_init_reply(offered, readahead)
+        self.features, reply = negotiate_init_reply(offered, readahead, self.write_back)
         self.reply(unique, reply)
         self.on_initialized()
 

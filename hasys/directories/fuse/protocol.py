@@ -86,6 +86,7 @@ class InitFlag(IntFlag):
     DO_READDIRPLUS = 1 << 13
     READDIRPLUS_AUTO = 1 << 14
     ASYNC_DIO = 1 << 15
+    WRITEBACK_CACHE = 1 << 16
     NO_OPEN_SUPPORT = 1 << 17
     PARALLEL_DIROPS = 1 << 18
     POSIX_ACL = 1 << 20
@@ -115,12 +116,14 @@ class SetattrFlag(IntFlag):
     KILL_SUIDGID = 1 << 11
 
 
+WRITE_CACHE = 1 << 0
+"""The kernel is writing back dirty pages, so the request has no caller."""
 WRITE_KILL_SUIDGID = 1 << 2
 SETXATTR_ACL_KILL_SGID = 1 << 0
 FSYNC_DATA_ONLY = 1 << 0
 KEEP_CACHE = 1 << 1
 """FOPEN_KEEP_CACHE. FOPEN_DIRECT_IO would double the write speed, but a concurrent reader could see stale pages."""
-NOTIFY_INVAL_ENTRY = 3
+NOTIFY_INVAL_INODE, NOTIFY_INVAL_ENTRY = 2, 3
 
 IN_HEADER = Struct("=IIQQIIIHH")
 """``fuse_in_header``: length, opcode, unique, node ID, UID, GID, PID, extension length in units of 8 bytes, padding."""
@@ -156,10 +159,11 @@ FORGET_ONE = Struct("=QQ")
 FALLOCATE_IN = Struct("=QQQII")
 LSEEK_IN = Struct("=QQII")
 DIRENT = Struct("=QQII")
+INVAL_INODE = Struct("=Qqq")
 INVAL_ENTRY = Struct("=QII")
 
 _UINT64_MASK = (1 << 64) - 1
-_WANTED_FEATURES = sum(InitFlag)
+_WANTED_FEATURES = sum(InitFlag) - InitFlag.WRITEBACK_CACHE
 _MAX_BACKGROUND = 64
 """The number of background requests, such as read-ahead and write-back, that the kernel may have in flight."""
 _CACHE_SECONDS = 3600
@@ -213,9 +217,9 @@ def to_nanoseconds(seconds: int, nanoseconds: int) -> int:
     return (seconds - (1 << 64) if seconds >> 63 else seconds) * 1_000_000_000 + nanoseconds
 
 
-def negotiate_init_reply(offered: int, readahead: int) -> tuple[InitFlag, bytes]:
+def negotiate_init_reply(offered: int, readahead: int, write_back: bool = False) -> tuple[InitFlag, bytes]:
     """Return the accepted subset of the offered features, and the reply to INIT."""
-    accepted = InitFlag(offered & _WANTED_FEATURES)
+    accepted = InitFlag(offered & (_WANTED_FEATURES | (InitFlag.WRITEBACK_CACHE if write_back else 0)))
     background = (_MAX_BACKGROUND, _MAX_BACKGROUND * 3 // 4)
     pages = MAX_IO_BYTES // PAGE_SIZE
     return accepted, INIT_OUT.pack(MAJOR, MINOR, readahead, accepted, *background, MAX_IO_BYTES, 1, pages, *[0] * 9)

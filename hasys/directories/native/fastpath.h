@@ -26,7 +26,8 @@ enum frame_kind { WRITTEN = 1, FLUSH = 24, APPLIED = 52, FLUSHED = 54 };
     X(add) X(append) X(blocked) X(checkpoints) X(confirmed) X(cover) X(done) X(durable) X(extents) X(fail) X(fd) \
     X(file) X(flush) X(flushed) X(flushes) X(followed) X(handle) X(id) X(inner) X(is_idle) X(join) X(keep) X(kind) \
     X(link) X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(ready) X(receivers) \
-    X(record_write) X(seen_since_tick) X(send) X(synced_at) X(unsent_bytes) X(waiting) X(watchers)
+    X(record_write) X(seen_since_tick) X(send) X(synced_at) X(unsent_bytes) X(waiting) X(watchers) \
+    X(add_early) X(replies_early) X(write_back)
 #define DECLARE(name) extern PyObject *s_##name;
 NAMES(DECLARE)
 
@@ -138,6 +139,8 @@ size_t pwrite_all(int fd, const char *data, size_t size, off_t offset);
 
 /* Queue `reply` to be sent when every replica has this change, like PendingWrites.add. */
 int pending_add(PyObject *pending, uint64_t number, PyObject *reply);
+/* Send `reply` at once if the backlog has room for `size` more bytes. See PendingWrites.add_early. */
+int pending_add_early(PyObject *pending, uint64_t number, uint32_t size, PyObject *reply);
 /* Handle an acknowledgment like Primary.confirmed, if exactly one other replica is required. Return 0 if Python must
    handle it; the call then had no effect that matters. */
 int pending_acknowledge(PyObject *pending, PyObject *link, uint64_t number, int synced);

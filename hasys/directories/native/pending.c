@@ -22,6 +22,17 @@ int pending_add(PyObject *pending, uint64_t number, PyObject *reply)
     return result == NULL ? -1 : 1;
 }
 
+int pending_add_early(PyObject *pending, uint64_t number, uint32_t size, PyObject *reply)
+{
+    PyObject *number_object = PyLong_FromUnsignedLongLong(number), *size_object = PyLong_FromUnsignedLong(size);
+    PyObject *result = number_object == NULL || size_object == NULL ? NULL
+                     : PyObject_CallMethodObjArgs(pending, s_add_early, number_object, size_object, reply, NULL);
+    Py_XDECREF(number_object);
+    Py_XDECREF(size_object);
+    Py_XDECREF(result);
+    return result == NULL ? -1 : 1;
+}
+
 /* Reply to all changes up to `number`, which every replica now has. Mirrors PendingWrites.answer. */
 static int complete_writes(PyObject *pending, uint64_t number)
 {

@@ -190,18 +190,33 @@ static int find_file(Requests *self, uint64_t inode, PyObject **node, PyObject *
 }
 
 /* Write with the caller's credentials, because the last blocks of a file system are reserved for root. */
-static int write_as_caller(const struct fuse_in_header *header, int fd, const char *data, size_t size, uint64_t offset)
+static int write_as_caller(uid_t uid, gid_t gid, int fd, const char *data, size_t size, uint64_t offset)
 {
-    if (header->uid) {
-        setfsgid(header->gid);
-        setfsuid(header->uid);
+    if (uid) {
+        setfsgid(gid);
+        setfsuid(uid);
     }
     size_t done = pwrite_all(fd, data, size, (off_t)offset);
-    if (header->uid) {
+    if (uid) {
         setfsgid(0);
         setfsuid(0);
     }
     return done == size;
+}
+
+/* Write to the local file, and store its new status in `info`. Pages from the kernel's write-back cache are written as
+   the file's owner and keep its modification time, as in ReplicatedWrite._write_cached_pages. */
+static int write_locally(const struct fuse_in_header *header, const struct fuse_write_in *in, int fd, int cached,
+                         struct stat *info)
+{
+    const char *data = (const char *)(in + 1);
+    if (!cached)
+        return write_as_caller(header->uid, header->gid, fd, data, in->size, in->offset) && fstat(fd, info) == 0;
+    if (fstat(fd, info) < 0)
+        return 0;
+    int written = write_as_caller(info->st_uid, info->st_gid, fd, data, in->size, in->offset);
+    const struct timespec times[2] = {{0, UTIME_OMIT}, info->st_mtim};
+    return futimens(fd, times) == 0 && written;
 }
 
 static int must_clear_suid(const struct fuse_write_in *in, const struct stat *info)
@@ -255,13 +270,17 @@ static int write_and_replicate(Requests *self, const struct fuse_in_header *head
     const char *data = (const char *)(in + 1);
     struct stat info;
     long long number = 0;
+    int cached = in->write_flags & FUSE_WRITE_CACHE ? is_attr_same(self->connection, s_write_back, Py_True) : 0;
+    int early = in->flags & O_DIRECT ? 0 : is_attr_same(self->connection, s_replies_early, Py_True);
+    if (cached < 0 || early < 0)
+        return -1;
     if (in->size > LARGE_WRITE && PyTuple_Size(receivers) > 0) {
         if (fstat(fd, &info) < 0 || must_clear_suid(in, &info))
             return 0;
         if ((number = next_number(self)) < 0 || send_early(in, id, receivers, (uint64_t)number) < 0)
             return -1;
     }
-    if (!write_as_caller(header, fd, data, in->size, in->offset) || fstat(fd, &info) < 0 || must_clear_suid(in, &info))
+    if (!write_locally(header, in, fd, cached, &info) || must_clear_suid(in, &info))
         return number ? revert_early_send(self, id, in) : 0;
     int sent_early = number != 0;
     if (!sent_early && (number = next_number(self)) < 0)
@@ -272,7 +291,9 @@ static int write_and_replicate(Requests *self, const struct fuse_in_header *head
     if (notify_watchers(self, id, in->offset, in->size) < 0)
         return -1;
     PyObject *reply = reply_new(self->connection, header->unique, in->size, 0);
-    int result = reply == NULL ? -1 : pending_add(self->pending, (uint64_t)number, reply);
+    int result = reply == NULL ? -1
+               : early ? pending_add_early(self->pending, (uint64_t)number, in->size, reply)
+               : pending_add(self->pending, (uint64_t)number, reply);
     Py_XDECREF(reply);
     if (result > 0 && PyTuple_Size(receivers) > 0)
         result = speculate_fsync(self, header->nodeid, id, fd);

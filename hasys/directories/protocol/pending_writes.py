@@ -10,6 +10,13 @@ from math import inf
 from hasys.directories.protocol.connected_replica_state import Peer, ReplicationLimits
 from hasys.directories.protocol.environment_interfaces import Callback
 
+MAX_BACKLOG_BYTES = 16 << 20
+"""The size of the changes that may be answered before the required replicas have them."""
+MAX_BACKLOG_SECONDS = 1.0
+"""No change is answered early while an earlier one has been unacknowledged for this long."""
+REQUEST_BYTES = 4096
+"""The size that each request adds to the backlog besides its data, so that the number of requests is bounded too."""
+
 
 @dataclass(slots=True)
 class _PendingFlush:
@@ -29,7 +36,7 @@ class _PendingFlush:
 class PendingWrites:
     """The requests that wait for replication. Changes are acknowledged in order, and each fsync independently.
 
-    The native fast path accesses the public attributes, :meth:`add` and :meth:`flush` by name.
+    The native fast path accesses the public attributes, :meth:`add`, :meth:`add_early` and :meth:`flush` by name.
     """
 
     def __init__(self) -> None:
@@ -42,7 +49,14 @@ class PendingWrites:
         yet.
         """
         self.waiting: deque[tuple[int, Callback]] = deque()
-        """The replies that are held back, each with the sequence number that the replicas must reach first."""
+        """The replies that are held back, each with the sequence number that the replicas must reach first.
+
+        A change that was answered early stays here without a reply, so that the timeouts apply to it too.
+        """
+        self._backlog: deque[tuple[int, int, float]] = deque()
+        """The changes that were answered early: the sequence number, the ``_early_bytes`` before it, and the time."""
+        self._early_bytes = 0
+        """The total size of all changes that were ever answered early."""
         self.flushes: dict[int, _PendingFlush] = {}
         self._oldest = (0, 0.0)
         """The sequence number of the change that has waited longest, and the time at which it was first seen
@@ -61,6 +75,33 @@ class PendingWrites:
             self.waiting.append((number, reply))
         else:
             reply()
+
+    def add_early(self, number: int, size: int, reply: Callback) -> None:
+        """Call ``reply`` at once if the backlog has room for a change of ``size`` bytes, otherwise as :meth:`add` does.
+
+        Nothing is answered early while a required replica is missing.
+        """
+        if self.blocked or not self.followed:
+            return self.add(number, reply)
+        backlog, size = self._trim_backlog(), size + REQUEST_BYTES
+        if backlog and (
+            self._early_bytes + size - backlog[0][1] > MAX_BACKLOG_BYTES
+            or self._now - backlog[0][2] >= MAX_BACKLOG_SECONDS
+        ):
+            return self.waiting.append((number, reply))
+        backlog.append((number, self._early_bytes, self._now))
+        self._early_bytes += size
+        self.waiting.append((number, _already_answered))
+        return reply()
+
+    def _trim_backlog(self) -> deque[tuple[int, int, float]]:
+        """Remove the acknowledged changes from the backlog, and return it."""
+        backlog = self._backlog
+        if not self.waiting:
+            backlog.clear()
+        while backlog and backlog[0][0] < self.waiting[0][0]:
+            backlog.popleft()
+        return backlog
 
     def answer(self) -> None:
         """Complete the application's writes that every replica for which writes wait has acknowledged."""
@@ -140,6 +181,10 @@ class PendingWrites:
             and not _has_flushed(peer, number, flush)
             for number, flush in self.flushes.items()
         )
+
+
+def _already_answered() -> None:
+    """Do nothing when the replicas acknowledge a change that was answered early."""
 
 
 def _has_flushed(peer: Peer, number: int, flush: _PendingFlush) -> bool:

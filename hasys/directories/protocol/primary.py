@@ -2,7 +2,8 @@
 
 Every change is made locally first and then sent to the other replicas. It is acknowledged once every *required* replica
 has it. The required replicas are the members of the in-sync set according to the store's latest response, and any
-replica that is being added, from the final checkpoint of its resync on.
+replica that is being added, from the final checkpoint of its resync on. In write-back mode, only an fsync waits for
+those replicas, and other changes are answered early.
 """
 
 from __future__ import annotations
@@ -316,6 +317,17 @@ class Primary:
         for change in changes:
             self.stream.send_change(change)
         return self.pending.add(self.stream.number, reply)
+
+    def after_change_early(self, changes: Sequence[Change], reply: Callback) -> None:
+        """Send the changes, and call ``reply`` at once unless the required replicas are too far behind."""
+        if not changes:
+            return reply()
+        size = 0
+        for change in changes:
+            self.stream.send_change(change)
+            if type(change) is Written:
+                size += len(change.data)
+        return self.pending.add_early(self.stream.number, size, reply)
 
     def resend_range(self, id: ObjectId, offset: int, length: int, reply: Callback) -> None:
         """Resend the attributes and a range of a file after a change has failed partway, and then call ``reply``."""

@@ -262,6 +262,9 @@ class Replicator(Protocol):
         call.
         """
 
+    def after_change_early(self, changes: Sequence[Change], reply: Callable[[], None]) -> None:
+        """Like :meth:`after_change`, but call ``reply`` at once unless the required replicas are too far behind."""
+
     def resend_range(self, id: ObjectId, offset: int, length: int, reply: Callable[[], None]) -> None:
         """Resend the attributes and a range of a file after a change has failed partway, and then call ``reply``."""
 

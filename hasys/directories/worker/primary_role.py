@@ -83,7 +83,8 @@ class PrimaryRole:
         self._outdated: set[str] = set()
         """The remote replicas that have been reported as outdated."""
         self._started_at = time.time()
-        self._file_systems: list[FuseFileSystem] = []
+        self._file_systems: dict[str, FuseFileSystem] = {}
+        """The mounts, by the name of the directory."""
         self._links: dict[str, TlsLink] = {}
         self._redial_delays: dict[str, float] = {}
         self._work_scheduled = False
@@ -100,6 +101,8 @@ class PrimaryRole:
         previous, self.settings = self.settings, settings
         self._primary.configure((settings.node, *settings.peers), _replication_limits(settings))
         self._configure_async_replicas()
+        for name in self.write_back:  # The kernel's cache stays in use until the unmount.
+            self._file_systems[name].connection.replies_early = name in settings.write_back
         for node in previous.peers.keys() - settings.peers.keys():
             if node in self._links:
                 self._links[node].close(msg("directory_worker.node_removed", "the node no longer belongs to the group"))
@@ -108,6 +111,11 @@ class PrimaryRole:
         if self.role == Role.WRITING:
             for node in settings.peers.keys() - previous.peers.keys():
                 self._dial(node, settings.peers[node])
+
+    @property
+    def write_back(self) -> tuple[str, ...]:
+        """The names of the directories that are mounted in write-back mode."""
+        return tuple(name for name, file_system in self._file_systems.items() if file_system.connection.write_back)
 
     def _configure_async_replicas(self) -> None:
         remote = {node for node, peer in self.settings.peers.items() if peer.far}
@@ -129,17 +137,16 @@ class PrimaryRole:
             opened.write_replica_exists_marker()
             for directory in self.settings.directories:
                 standby_read_only_mount.unmount(directory.path, keep_view=True)
-                self._file_systems.append(
-                    FuseFileSystem(
-                        directory.path,
-                        opened.disks[directory.name],
-                        self._primary,
-                        self._loop,
-                        self._on_external_unmount,
-                        self._on_disk_error,
-                        f"hasys:{self.settings.group}",
-                        directory.exported,
-                    )
+                self._file_systems[directory.name] = FuseFileSystem(
+                    directory.path,
+                    opened.disks[directory.name],
+                    self._primary,
+                    self._loop,
+                    self._on_external_unmount,
+                    self._on_disk_error,
+                    f"hasys:{self.settings.group}",
+                    directory.exported,
+                    directory.name in self.settings.write_back,
                 )
         except OSError as e:
             self._exit_without_replying(

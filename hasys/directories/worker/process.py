@@ -208,7 +208,15 @@ class Worker:
         in_sync_set, nodes = primary.status()
         error, record_count = self._error or primary.error, primary.intent_log_record_count()
         return State(
-            primary.role, opened.replica.incarnation, metadata, error, in_sync_set, nodes, directories, record_count
+            primary.role,
+            opened.replica.incarnation,
+            metadata,
+            error,
+            in_sync_set,
+            nodes,
+            directories,
+            record_count,
+            primary.write_back,
         )
 
     # ------------------------------------------------------------ replica

@@ -154,6 +154,7 @@ def main() -> int:
     parser.add_argument("--exclude", action="append", default=[])
     parser.add_argument("--most", type=int, default=inode_cache_limiter.MAX_CACHED_NODES)
     parser.add_argument("--open", type=int, default=4096, help="descriptors")
+    parser.add_argument("--write-back", action="store_true")
     args = parser.parse_args()
     inode_cache_limiter.MAX_CACHED_NODES = args.most
     loop = EventLoop()
@@ -166,7 +167,9 @@ def main() -> int:
 
     primary, secondary = open_store(args.here), open_store(args.there)
     mirror = Mirror(primary, secondary)
-    filesystem.FuseFileSystem(args.here, primary, mirror, loop, lambda: secondary.sync(lambda _: loop.stop()))
+    filesystem.FuseFileSystem(
+        args.here, primary, mirror, loop, lambda: secondary.sync(lambda _: loop.stop()), write_back=args.write_back
+    )
 
     def on_stdin(_: int) -> None:
         if os.read(0, 1):

@@ -6,7 +6,7 @@ import pytest
 
 from hasys.api.schema.kinds.replicated_directory import KIND
 from hasys.api.schema.string_formats import check_directory, check_exclusion
-from hasys.model.cluster_level import ROUTINE_OPERATIONS
+from hasys.model.cluster_level import FAILOVER_OPTIONS, ROUTINE_OPERATIONS
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
 
@@ -81,3 +81,10 @@ def test_pattern_is_accepted_once_every_member_supports_it(pattern: str) -> None
 )
 def test_invalid_exclusion_is_refused_with_its_reason(item: str, code: str) -> None:
     assert has_message(check_exclusion(item), code)
+
+
+def test_write_back_needs_every_member_to_support_it() -> None:
+    spec = pb.ReplicatedDirectorySpec(path="/etc/mysql", write_mode=pb.ReplicatedDirectorySpec.WriteBack)
+    feature = KIND.feature_level(pb.ReplicatedDirectory(spec=spec))
+    assert feature is not None
+    assert feature[1] == FAILOVER_OPTIONS

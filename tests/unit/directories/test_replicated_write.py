@@ -33,7 +33,7 @@ class Harness:
         """The payload or the errno of each reply."""
         tree = SimpleNamespace(nodes={}, open=lambda node: fd)
         disk: Any = SimpleNamespace(tree=tree, record_write=lambda node: None)
-        connection: Any = SimpleNamespace(reply=self._record_reply, refuse=self._record_reply)
+        connection: Any = SimpleNamespace(reply=self._record_reply, refuse=self._record_reply, replies_early=False)
         replicator: Any = self
         self._context = RequestContext(disk, replicator, connection, lambda reason: False)
 

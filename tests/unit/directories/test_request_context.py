@@ -22,7 +22,7 @@ def test_change_to_a_file_removed_meanwhile_is_not_replicated() -> None:
         after_change=lambda changes, on_done: replicated.append(tuple(changes)),
     )
     change = AttributesChanged(ID, Attributes(mode=0o600))
-    connection: Any = SimpleNamespace(reply=lambda unique, payload: None)
+    connection: Any = SimpleNamespace(reply=lambda unique, payload: None, replies_early=False)
     context = RequestContext(disk, replicator, connection, lambda reason: False)
     for _ in range(2):
         context.log_apply_and_replicate(1, replicator, (), lambda: ((change,), b""))

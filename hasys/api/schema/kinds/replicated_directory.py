@@ -25,6 +25,8 @@ def _check_against_state(ref: Ref, directory: pb.ReplicatedDirectory, state: Pen
 
 
 def _required_cluster_level(directory: pb.ReplicatedDirectory) -> tuple[str, int] | None:
+    if directory.spec.write_mode != pb.ReplicatedDirectorySpec.WriteThrough:
+        return msg("feature.write_mode", "the field 'writeMode'"), cluster_level.FAILOVER_OPTIONS
     if is_system_path(directory.spec.path):
         feature = msg("feature.directory_path", "replicating {path}", path=directory.spec.path)
         return feature, cluster_level.ROUTINE_OPERATIONS

@@ -150,7 +150,19 @@ def build_worker_settings(
         join_limit=min(limits, default=0),
         compare_every=min(filter(None, intervals), default=0.0),
         announces_exclusions=cache.level >= cluster_level.ROUTINE_OPERATIONS,
+        write_back=tuple(
+            item.metadata.name for item in directories if _uses_write_back(item.spec, cache.resources(name).values())
+        ),
     )
+
+
+def _uses_write_back(spec: pb.ReplicatedDirectorySpec, resources: Iterable[object]) -> bool:
+    """Return whether a directory is mounted in write-back mode.
+
+    An NFS export never is. The protocol promises that a changed name survives a failure of the server, but the kernel's
+    NFS server does not ask a FUSE file system to sync it.
+    """
+    return spec.write_mode == pb.ReplicatedDirectorySpec.WriteBack and not _is_exported(spec.path, resources)
 
 
 def can_be_primary(node: str, local_node: str, cache: ObjectCache, name: str) -> bool:

@@ -8,6 +8,7 @@ import stat
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -20,14 +21,21 @@ pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="nee
 Serve = Callable[..., MirroredDirectory]
 
 
+@pytest.fixture(params=["write-through", "write-back"])
+def write_back(request: pytest.FixtureRequest) -> bool:
+    """Run the test in both write modes."""
+    return bool(request.param == "write-back")
+
+
 @pytest.fixture
-def serve(tmp_path: Path) -> Iterator[Serve]:
+def serve(tmp_path: Path, write_back: bool) -> Iterator[Serve]:
     """Yield a function that mounts the file system with the options of :func:`tests.support.lab.mirror.main`."""
     if not os.path.exists("/dev/fuse"):
         pytest.skip("no /dev/fuse")
     started = []
 
     def start(*options: str) -> MirroredDirectory:
+        options += ("--write-back",) if write_back else ()
         started.append(MirroredDirectory(tmp_path / "here", tmp_path / "there", *options))
         return started[-1]
 
@@ -239,18 +247,25 @@ def test_replica_metadata_is_hidden(serve: Serve) -> None:
     assert os.listxattr(served.primary / "a") == []
 
 
-def test_full_disk_returns_short_write_and_enospc(serve: Serve, tmp_path: Path) -> None:
+def test_full_disk_is_reported_by_write_or_by_fsync_and_close(serve: Serve, tmp_path: Path, write_back: bool) -> None:
     (tmp_path / "here").mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "none", tmp_path / "here"], check=True)
     try:
         served = serve()
         fd = os.open(served.primary / "a", os.O_CREAT | os.O_WRONLY)
-        written = os.write(fd, bytes(2 << 20))
-        assert 0 < written <= 1 << 20
+        if write_back:
+            os.write(fd, b"x")
+            os.fsync(fd)
+            for report in (os.fsync, os.close):
+                os.pwrite(fd, bytes(1 << 20), 4096)  # The disk accepts a part of this.
+                with pytest.raises(OSError, match="No space"):
+                    report(fd)
+        else:
+            assert 0 < os.write(fd, bytes(2 << 20)) <= 1 << 20
+            with pytest.raises(OSError, match="No space"):
+                os.write(fd, bytes(1 << 20))
+            os.close(fd)
         assert os.statvfs(served.primary).f_bavail == 0
-        with pytest.raises(OSError, match="No space"):
-            os.write(fd, bytes(1 << 20))
-        os.close(fd)
         os.truncate(served.primary / "a", 10)
         (served.primary / "a").write_bytes(b"there is room again")
         served.stop()
@@ -286,11 +301,15 @@ def test_inode_cache_stays_bounded_under_many_creations(serve: Serve) -> None:
     assert (served.primary / "0").read_bytes() == b"x"
 
 
-def test_forced_unmount_fails_calls_on_open_files(serve: Serve) -> None:
+def test_forced_unmount_fails_calls_on_open_files(serve: Serve, write_back: bool) -> None:
     served = serve()
     (served.primary / "a").write_text("a")
-    with open(served.primary / "a", "rb+", buffering=0) as file:
-        mount.force_unmount(str(served.primary))
-        with pytest.raises(OSError, match=r"not connected|abort"):
-            file.write(b"b")
+    fd = os.open(served.primary / "a", os.O_RDWR)
+    if write_back:
+        os.write(fd, b"b")  # The page stays dirty in the kernel.
+    mount.force_unmount(str(served.primary))
+    with pytest.raises(OSError, match=r"not connected|abort|Input/output"):
+        os.fsync(fd) if write_back else os.write(fd, b"b")
+    with suppress(OSError):
+        os.close(fd)
     assert (served.primary / "a").read_text() == "a"
