@@ -23,7 +23,7 @@ NLM_F_REQUEST, NLM_F_ACK, NLM_F_DUMP_INTR, NLM_F_DUMP = 0x1, 0x4, 0x10, 0x300
 NLM_F_REPLACE, NLM_F_EXCL, NLM_F_CREATE = 0x100, 0x200, 0x400
 RTM_GETLINK, RTM_SETLINK, RTM_NEWADDR, RTM_DELADDR, RTM_GETADDR = 18, 19, 20, 21, 22
 IFLA_ADDRESS, IFLA_BROADCAST, IFLA_IFNAME, IFLA_MASTER, IFLA_LINKINFO, IFLA_AF_SPEC = 1, 2, 3, 10, 18, 26
-IFLA_INFO_SLAVE_KIND = 4
+IFLA_INFO_SLAVE_KIND, IFLA_PROP_LIST, IFLA_ALT_IFNAME = 4, 52, 53
 IFLA_INET_CONF = 1
 IPV4_DEVCONF_PROMOTE_SECONDARIES = 20
 IFA_ADDRESS, IFA_LOCAL, IFA_CACHEINFO, IFA_FLAGS, IFA_PROTO = 1, 2, 6, 8, 11
@@ -70,7 +70,7 @@ class Link:
     """The bridge or bond that this interface is a port of. Addresses belong on that master."""
     is_bridge_port: bool = False
     alternative_names: tuple[str, ...] = ()
-    """Set by ``ip link property add ... altname``. Only the agent reads them."""
+    """Set by ``ip link property add ... altname``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,7 +192,14 @@ class RouteNetlink(Netlink):
             if kind in (b"bridge", b"bond", b"team"):
                 masters[index] = int.from_bytes(attrs.get(IFLA_MASTER, b""), sys.byteorder)
             enslaved, bridged = IFLA_MASTER in attrs, kind == b"bridge"
-            links.append(Link(name, index, mac, up, carrier, enslaved, hardware, broadcast, is_bridge_port=bridged))
+            alternative_names = tuple(
+                value.rstrip(b"\0").decode(errors="replace")
+                for key, value in attributes(attrs.get(IFLA_PROP_LIST, b""))
+                if key == IFLA_ALT_IFNAME
+            )
+            links.append(
+                Link(name, index, mac, up, carrier, enslaved, hardware, broadcast, "", bridged, alternative_names)
+            )
         names = {link.index: link.name for link in links}
         return [replace(link, port_of=names.get(masters.get(link.index, 0), "")) for link in links]
 

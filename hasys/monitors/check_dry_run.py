@@ -40,7 +40,7 @@ RATE_SAMPLE_SECONDS = 1.0
 
 
 INTERFACE_CHECKS = ("network", "virtual_ip", "ip")
-"""The check types that need the interface list. Reading it takes most of the time, so the others skip it."""
+"""The check types that need the interface list."""
 
 
 class InterfaceSnapshot:
@@ -89,7 +89,7 @@ async def _run_once(
         environment = {"HASYS_NODE": config.name, "HASYS_GROUP": farm_of(group), "HASYS_MONITOR": name}
         snapshot = InterfaceSnapshot()
         if any(spec.HasField(kind) for kind in INTERFACE_CHECKS):  # type: ignore[arg-type]
-            await anyio.to_thread.run_sync(snapshot.load)  # pyroute2 runs its own event loop
+            await anyio.to_thread.run_sync(snapshot.load)
         context = CheckContext(
             group,
             name,

@@ -8,39 +8,33 @@ from __future__ import annotations
 import base64
 import hmac
 import json
-import os
 from collections.abc import Mapping
-
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from hasys.config import NodeConfig
 from hasys.config.arbiter import CA_FILE, CREDENTIALS_FILE
 from hasys.lease.wire import parse_secret
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import encryption
 from hasys.util.files import PUBLIC_MODE, replace_files
 
-_NONCE_BYTES = 12
 _FILE_MODES = {CREDENTIALS_FILE: 0o600, CA_FILE: PUBLIC_MODE}
 
 
-def _cipher(config: NodeConfig) -> AESGCM:
-    return AESGCM(hmac.digest(parse_secret(config.lease_secret.read_bytes()), b"hasys arbiter files 1", "sha256"))
+def _derive_key(config: NodeConfig) -> bytes:
+    return hmac.digest(parse_secret(config.lease_secret.read_bytes()), b"hasys arbiter files 1", "sha256")
 
 
 def seal(config: NodeConfig, files: Mapping[str, str]) -> str:
     """Return the files, given by name, as encrypted text. Raise ``OSError`` if the lease secret is unreadable."""
-    nonce = os.urandom(_NONCE_BYTES)
-    return base64.b64encode(nonce + _cipher(config).encrypt(nonce, json.dumps(dict(files)).encode(), None)).decode()
+    return base64.b64encode(encryption.encrypt(_derive_key(config), json.dumps(dict(files)).encode())).decode()
 
 
 def install(config: NodeConfig, sealed: str) -> None:
     """Replace the arbiter's files next to node.yaml with those in ``sealed``. Raise ``Refused`` or ``OSError``."""
     try:
-        data = base64.b64decode(sealed)
-        files = json.loads(_cipher(config).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], None))
-    except (InvalidTag, ValueError):
+        files = json.loads(encryption.decrypt(_derive_key(config), base64.b64decode(sealed)))
+    except ValueError:
         raise Refused(
             msg(
                 "arbiter_setting.cannot_unseal",

@@ -25,8 +25,6 @@ LONG_RUNNING_PACKAGES = (
 )
 STARTUP_IMPORTERS = {
     "__main__.py": "it chooses the entry point before any process runs",
-    "resources/load_balancer/ipvs.py": "pyroute2 is already loaded, because the agent has read its interfaces",
-    "resources/virtual_ip/network_interfaces.py": "the agent reads its interfaces before anything else",
 }
 
 

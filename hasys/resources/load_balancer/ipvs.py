@@ -22,6 +22,7 @@ from anyio import to_thread
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.system_commands import CommandHung, CommandRunner
+from hasys.util import late_libraries
 
 FLAG_PERSISTENT, FLAG_FALLBACK, FLAG_HASH_PORT = 0x1, 0x8, 0x10
 """Flags of a virtual service.
@@ -170,6 +171,7 @@ class KernelIpvs(Ipvs):
 
     async def preflight_error(self) -> str:
         """Return why this node cannot run a load balancer, or "" if it can. The module is not loaded."""
+        await to_thread.run_sync(late_libraries.load, "pyroute2")  # A takeover must not wait for this import.
         available = _is_ipvs_module_loaded() or await self._modprobe("--dry-run", "ip_vs")
         return (
             ""
@@ -227,13 +229,11 @@ def _set_sysctl(name: str, value: str) -> bool:
 
 
 def _call_with_client(function: Any, *args: Any) -> Any:
-    from pyroute2 import IPVS
-    from pyroute2.netlink.exceptions import NetlinkError
-
+    pyroute2 = late_libraries.load("pyroute2")
     try:
-        with closing(IPVS()) as client:
+        with closing(pyroute2.IPVS()) as client:
             return function(client, *args)
-    except NetlinkError as e:
+    except pyroute2.NetlinkError as e:
         raise OSError(e.code, os.strerror(e.code)) from None
 
 
@@ -261,8 +261,6 @@ def _read_service(client: Any, frontend: Frontend) -> VirtualService | None:
 
 
 def _apply_changes(client: Any, frontend: Frontend, changes: Sequence[IpvsChange]) -> None:
-    from pyroute2 import IPVSDest
-
     for operation, backend, config in changes:
         if backend is None:
             client.service(
@@ -276,13 +274,11 @@ def _apply_changes(client: Any, frontend: Frontend, changes: Sequence[IpvsChange
         client.dest(
             operation.value,
             service=_service_message(frontend),
-            dest=IPVSDest(addr=backend.address, port=backend.port, **attrs),
+            dest=late_libraries.load("pyroute2").IPVSDest(addr=backend.address, port=backend.port, **attrs),
         )
 
 
 def _service_message(frontend: Frontend, config: VirtualService | None = None) -> Any:
-    from pyroute2 import IPVSService
-
     family = socket.AF_INET6 if ":" in frontend.address else socket.AF_INET
     host_mask = socket.inet_ntoa(struct.pack("=I", 128)) if family == socket.AF_INET6 else "255.255.255.255"
     attrs: dict[str, Any] = {
@@ -295,7 +291,7 @@ def _service_message(frontend: Frontend, config: VirtualService | None = None) -
     if config is not None:
         attrs |= {"sched_name": config.scheduler, "timeout": config.persistence}
         attrs["flags"] = {"flags": config.flags, "mask": MANAGED_FLAGS}
-    return IPVSService(**attrs)
+    return late_libraries.load("pyroute2").IPVSService(**attrs)
 
 
 _FORWARDING_BY_CODE = {0: Forwarding.NAT, 1: Forwarding.DIRECT, 2: Forwarding.TUNNEL, 3: Forwarding.DIRECT}

@@ -6,7 +6,6 @@ The client library is imported when the first replica runs, so an agent without 
 from __future__ import annotations
 
 import functools
-import importlib
 from typing import Any
 
 import anyio
@@ -15,6 +14,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.settings import DATABASE, FALLBACK_DATABASE, ROLE
+from hasys.util import late_libraries
 
 QUERY_TIMEOUT_SECONDS = 5.0
 """The default timeout for a query."""
@@ -49,7 +49,7 @@ class QueryFailed(HasysError):
 
 @functools.cache
 def _asyncpg() -> Any:
-    return importlib.import_module("asyncpg")
+    return late_libraries.load("asyncpg")
 
 
 def _error_types() -> tuple[type[Exception], ...]:

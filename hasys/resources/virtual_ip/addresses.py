@@ -29,7 +29,7 @@ from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.virtual_ip import source_address_avoidance, tcp_reset
 from hasys.resources.virtual_ip.netlink_listener import POLL_SECONDS, POLLS_PER_WAIT, NetlinkListener
-from hasys.resources.virtual_ip.network_interfaces import list_interfaces, preload_pyroute2
+from hasys.resources.virtual_ip.network_interfaces import list_interfaces
 from hasys.resources.virtual_ip.route_restoration import RouteTracker
 
 MAX_REFRESH_DELAY_SECONDS = 0.3
@@ -284,7 +284,6 @@ class AddressTable:
         """Take a full dump of the addresses, and of the interfaces if ``links`` is true."""
         async with self._netlink_lock:
             if links:
-                await to_thread.run_sync(preload_pyroute2)
                 self._update_links(
                     {
                         link.name: link

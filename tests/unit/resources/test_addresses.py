@@ -187,21 +187,6 @@ async def test_cancellation_leaves_no_write_that_completes_later() -> None:
     await table.close()
 
 
-async def test_netlink_library_is_preloaded_before_timeout_starts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a slow disk looks like a slow kernel, and the agent exits and has to load everything again."""
-    addresses, loaded = AddressTable(), []
-    monkeypatch.setattr("hasys.resources.virtual_ip.addresses.preload_pyroute2", lambda: loaded.append(True))
-
-    async def fake_call(operation: object, description: str) -> list[Any]:
-        assert loaded, description
-        return []
-
-    monkeypatch.setattr(addresses, "_call_netlink", fake_call)
-    await addresses.refresh()
-    assert loaded == [True]
-    await addresses.close()
-
-
 @pytest.fixture
 def kernel_ready(monkeypatch: pytest.MonkeyPatch) -> Iterator[threading.Event]:
     """Shorten the netlink timeouts, and yield an event on which a test's fake kernel calls block."""

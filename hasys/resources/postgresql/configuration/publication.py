@@ -14,14 +14,11 @@ import os
 import zlib
 from dataclasses import asdict, dataclass
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-
 from hasys.resources.postgresql.configuration.file_set import ConfigFile, FileKind, Files
 from hasys.resources.postgresql.settings import ROLE
+from hasys.util import encryption
 
 MAX_ANCESTORS = 200
-_NONCE_BYTES = 12
 _SETTING = "hasys.configuration"
 _ALTER_ROLE = f"alter role {ROLE} in database template0"
 STORED_TEXT_QUERY = f"""
@@ -55,8 +52,8 @@ class Publication:
         return other.revision == self.revision or other.revision in self.ancestors
 
     def encrypt(self, password: str) -> str:
-        nonce, plain = os.urandom(_NONCE_BYTES), zlib.compress(json.dumps(asdict(self)).encode())
-        return base64.b64encode(nonce + _cipher(password).encrypt(nonce, plain, None)).decode()
+        plain = zlib.compress(json.dumps(asdict(self)).encode())
+        return base64.b64encode(encryption.encrypt(_derive_key(password), plain)).decode()
 
     @classmethod
     def decrypt(cls, text: str, password: str) -> Publication | None:
@@ -64,9 +61,8 @@ class Publication:
         if not text:
             return None
         try:
-            data = base64.b64decode(text)
-            plain = _cipher(password).decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], None)
-        except (InvalidTag, ValueError):
+            plain = encryption.decrypt(_derive_key(password), base64.b64decode(text))
+        except ValueError:
             return None
         stored = json.loads(zlib.decompress(plain))
         files = {
@@ -81,5 +77,5 @@ def store_statement(text: str) -> str:
     return f"{_ALTER_ROLE} set {_SETTING} = '{text}'"
 
 
-def _cipher(password: str) -> AESGCM:
-    return AESGCM(hmac.digest(password.encode(), b"hasys configuration 1", "sha256"))
+def _derive_key(password: str) -> bytes:
+    return hmac.digest(password.encode(), b"hasys configuration 1", "sha256")
