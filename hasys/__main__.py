@@ -1,7 +1,9 @@
-"""The entry point of ``python -m hasys``, which runs the ``hasys`` command with this interpreter.
+"""The entry point of the ``hasys`` command and of ``python -m hasys``.
+
+The long-running processes of a member start without the command-line parser, which would stay in their memory.
 
 The lease of a guard that was killed keeps running while the next guard loads its code. The guard therefore loads at
-real-time priority, without garbage collection and without the command-line parser.
+real-time priority and without garbage collection.
 """
 
 import gc
@@ -9,6 +11,7 @@ import os
 import sys
 from contextlib import suppress
 
+_PROCESS_COMMANDS = ("guard", "store", "agent", "node", "witness")
 IS_GUARD = sys.argv[1:3] == ["guard", "run"]
 
 if IS_GUARD:
@@ -20,22 +23,42 @@ if IS_GUARD:
 
 def main() -> None:
     """Run the command in ``sys.argv``."""
-    if IS_GUARD and len(sys.argv) == 5 and sys.argv[3] == "--config":
-        from pathlib import Path
-
-        from hasys.model.errors import HasysError
-        from hasys.node.process_entry import run_guard
-
-        try:
-            run_guard(Path(sys.argv[4]))
-        except (HasysError, OSError) as error:
-            from hasys.cli.lazy_group import exit_with_error
-
-            exit_with_error(error)
+    if len(sys.argv) == 5 and sys.argv[1] in _PROCESS_COMMANDS and sys.argv[2:4] == ["run", "--config"]:
+        if status := _run_process(sys.argv[1], sys.argv[4]):
+            sys.exit(status)
     else:
         from hasys.cli.main import main as run_command
 
         run_command()
+
+
+def _run_process(command: str, config_file: str) -> int:
+    """Do what ``hasys COMMAND run --config FILE`` does, and return the exit status."""
+    from pathlib import Path
+
+    from hasys.model.errors import HasysError
+    from hasys.node import process_entry
+
+    path = Path(config_file)
+    try:
+        if command != "guard":
+            from hasys.cli.terminal_encoding import prepare_output
+
+            prepare_output()
+        if command in ("node", "witness"):
+            from hasys.node.supervised_process_specs import supervise_node, supervise_witness
+
+            return supervise_node(path) if command == "node" else supervise_witness(path)
+        process_entry.run_core_role(command, path)
+        return 0
+    except (HasysError, OSError) as error:
+        from hasys.cli.lazy_group import exit_with_error
+
+        exit_with_error(error)
+    except KeyboardInterrupt:
+        from hasys.cli.exit_codes import INTERRUPTED
+
+        return INTERRUPTED
 
 
 if __name__ == "__main__":

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import sys
-
 import click
 
 from hasys import __version__
@@ -12,7 +9,7 @@ from hasys.cli.cluster_context_selection import store_context_option
 from hasys.cli.foreign_command_hints import COMMAND_SUGGESTIONS
 from hasys.cli.lazy_group import LazyCommand, LazyGroup
 from hasys.cli.output_translation import prompt_translated
-from hasys.cli.terminal_encoding import configure_stream_encoding
+from hasys.cli.terminal_encoding import prepare_output
 from hasys.model.coded_messages import msg
 
 _START = msg("help_section.start", "Get started, in this order")
@@ -490,8 +487,6 @@ def app() -> None:
 
 def main() -> None:
     """Run the ``hasys`` command."""
-    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # gRPC's C core would duplicate our error messages.
-    for stream in (sys.stdin, sys.stdout, sys.stderr):
-        configure_stream_encoding(stream, os.environ)
+    prepare_output()
     click.termui.visible_prompt_func = prompt_translated
     app(prog_name="hasys")

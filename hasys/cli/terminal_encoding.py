@@ -4,12 +4,20 @@ from __future__ import annotations
 
 import io
 import os
+import sys
 from collections.abc import Mapping
 from typing import Any
 
 KOREAN_ENCODING = "cp949"
 """CP949 is a superset of EUC-KR."""
 _LEGACY_CODESETS = ("euckr", "cp949", "uhc", "ms949", "ksc5601")
+
+
+def prepare_output() -> None:
+    """Configure the standard streams of this process, and silence gRPC's own log. Call this before importing gRPC."""
+    os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # gRPC's C core would duplicate our error messages.
+    for stream in (sys.stdin, sys.stdout, sys.stderr):
+        configure_stream_encoding(stream, os.environ)
 
 
 def configure_stream_encoding(stream: object, environment: Mapping[str, str]) -> None:

@@ -1,4 +1,4 @@
-"""The common entry point of a node's processes. It does not import click, so that the guard can start without it."""
+"""The common entry point of a node's processes. It does not import click, so that they can start without it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.model import key_generation
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.util.role_lock import RoleLock
 
@@ -32,10 +31,11 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
     """
     RoleLock(config.run_dir, role).acquire()
     if role in _ROLES_NEEDING_ADDRESS:
-        if config.replaced_marker.exists():
-            raise ConfigRefused(key_generation.describe_replaced(config.name))
+        from hasys.model import key_generation  # It loads OpenSSL, which the supervisor does not need.
         from hasys.node.member_machine_verification import wait_for_own_address
 
+        if config.replaced_marker.exists():
+            raise ConfigRefused(key_generation.describe_replaced(config.name))
         wait_for_own_address(config)
     if role == ("store" if config.me.has_store else "agent"):
         from hasys.node import certificate_renewal
@@ -52,8 +52,13 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
         sys.exit(1)
 
 
-def run_guard(path: Path) -> None:
-    """Run the guard with the node.yaml at ``path``."""
-    from hasys.guard.main import run
+def run_core_role(role: str, path: Path) -> None:
+    """Run the ``guard``, the ``store`` or the ``agent`` with the node.yaml at ``path``."""
+    if role == "guard":
+        from hasys.guard.main import run
+    elif role == "store":
+        from hasys.store.main import run
+    else:
+        from hasys.reconciler.main import run
 
-    run_role("guard", load(path), run)
+    run_role(role, load(path), run)

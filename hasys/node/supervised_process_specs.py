@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+from pathlib import Path
 
 from hasys.config import NodeConfig
+from hasys.config.node_yaml_parser import load
+from hasys.linux import cgroup
+from hasys.model.coded_messages import msg
+from hasys.model.errors import ConfigRefused
 from hasys.node.process_entry import hasys_command
 
 
@@ -17,6 +22,36 @@ def member_roles(config: NodeConfig) -> tuple[str, ...]:
     telemetry = ("telemetry",) if config.telemetry is not None else ()
     health = ("health",) if config.health is not None else ()
     return (*store, "guard", "agent", *telemetry, *health) if config.me.runs_groups else (*store, *telemetry)
+
+
+def supervise_node(path: Path) -> int:
+    """Supervise the node with the node.yaml at ``path``, and return the exit status. Refuse a witness."""
+    config = load(path)
+    if config.me.role == "Witness":
+        raise ConfigRefused(
+            msg(
+                "cli_node.is_witness",
+                "{path}: {node} is a witness; use 'hasys witness run'",
+                path=config.path,
+                node=config.name,
+            )
+        )
+    return supervise(config)
+
+
+def supervise_witness(path: Path) -> int:
+    """Supervise the witness with the node.yaml at ``path``, and return the exit status. Refuse a node."""
+    config = load(path)
+    if config.me.role != "Witness":
+        raise ConfigRefused(
+            msg(
+                "cli_witness.not_a_witness",
+                "{path}: {node} is not a witness; use 'hasys node run'",
+                path=config.path,
+                node=config.name,
+            )
+        )
+    return supervise(config)
 
 
 def supervise(config: NodeConfig) -> int:
@@ -57,8 +92,6 @@ def max_restart_delay(config: NodeConfig, role: str) -> float:
 
 def _kill_remaining_groups(config: NodeConfig) -> None:
     """Kill the processes of groups that no other node took over, while the guard still holds the lease."""
-    from hasys.linux import cgroup
-
     root = cgroup.mount_point()
     if root is not None:
         with contextlib.suppress(OSError):  # The guard keeps its plan and fences the rest on its next start.

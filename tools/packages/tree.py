@@ -20,7 +20,7 @@ from tools.packages.wheels import ANY_PYTHON
 
 INSTALL_DIR = Path("usr/lib/hasys")
 _DOC_DIR = Path("usr/share/doc/hasys")
-_ENTRY_POINTS = {"hasys": "hasys.cli.main", "hasys-witness": "hasys.cli.witness"}
+_ENTRY_POINTS = {"hasys": "hasys.__main__", "hasys-witness": "hasys.cli.witness"}
 _LAUNCHER_TEMPLATE = """\
 #!/usr/lib/hasys/bin/python -I
 import sys

@@ -13,10 +13,8 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.lazy_group import PartlyLazyGroup
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.config.node_yaml_parser import load
-from hasys.model.coded_messages import msg
-from hasys.model.errors import ConfigRefused
-from hasys.node.process_entry import run_guard, run_role
-from hasys.node.supervised_process_specs import supervise
+from hasys.node.process_entry import run_core_role, run_role
+from hasys.node.supervised_process_specs import supervise_node, supervise_witness
 
 _CONFIG_OPTION = click.option(
     "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE",
@@ -87,17 +85,7 @@ def node_run(path: Path) -> int:
     On SIGTERM or Ctrl-C, the node hands over its groups and then stops. A second Ctrl-C stops it immediately. If this
     supervisor process is killed, the node keeps running, and the next supervisor adopts its processes.
     """
-    config = load(path)
-    if config.me.role == "Witness":
-        raise ConfigRefused(
-            msg(
-                "cli_node.is_witness",
-                "{path}: {node} is a witness; use 'hasys witness run'",
-                path=config.path,
-                node=config.name,
-            )
-        )
-    return supervise(config)
+    return supervise_node(path)
 
 
 def _complete_node_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -146,17 +134,7 @@ def node_inventory(name: str, paths: Sequence[str], output: str) -> None:
 @_CONFIG_OPTION
 def witness_run(path: Path) -> int:
     """Run the witness in the foreground until SIGTERM or Ctrl-C."""
-    config = load(path)
-    if config.me.role != "Witness":
-        raise ConfigRefused(
-            msg(
-                "cli_witness.not_a_witness",
-                "{path}: {node} is not a witness; use 'hasys node run'",
-                path=config.path,
-                node=config.name,
-            )
-        )
-    return supervise(config)
+    return supervise_witness(path)
 
 
 @node.command("hand-over", hidden=True)
@@ -225,25 +203,21 @@ def store_hold(path: Path, file: Path) -> None:
 @_CONFIG_OPTION
 def store_run(path: Path) -> None:
     """Run the store process."""
-    from hasys.store.main import run
-
-    run_role("store", load(path), run)
+    run_core_role("store", path)
 
 
 @agent.command("run")
 @_CONFIG_OPTION
 def agent_run(path: Path) -> None:
     """Run the agent process."""
-    from hasys.reconciler.main import run
-
-    run_role("agent", load(path), run)
+    run_core_role("agent", path)
 
 
 @guard.command("run")
 @_CONFIG_OPTION
 def guard_run(path: Path) -> None:
     """Run the guard process."""
-    run_guard(path)
+    run_core_role("guard", path)
 
 
 @guard.command("stand-in", hidden=True)
