@@ -40,6 +40,8 @@ class EngineCallbacks:
     """Returns, for each member, the network faults that were detected outside the engine."""
     get_report: Callable[[], bytes] = bytes
     """Returns the report that other components of this process send to the leader with each heartbeat response."""
+    on_report: Callable[[bytes], None] = lambda report: None
+    """Called with each such report that arrives from another member."""
     is_low_priority: Callable[[], bool] = lambda: False
     """Returns whether other members should lead in preference to this one."""
     has_successor: Callable[[], bool] = lambda: False

@@ -113,6 +113,7 @@ class Store:
         self.status.get_lost_paths = lambda node: self.leadership.lost_paths.iter_paths_from_node(node)
         self._client_servers = ClientServerListUpdater(config, targets_of(config.store_members))
         self.directory.subscribe(self._on_members_change)
+        self.engine.on_change(self.leadership.wake)
         self.engine.on_change(self.assigned.invalidate_if_awaited_changed)
         self.engine.on_change(lambda: config.store_error_file.unlink(missing_ok=True))
         self._jobs = None if config.me.runs_groups else WitnessJobRunner(config, self.machine)
@@ -155,6 +156,7 @@ class Store:
             on_write_latency=lambda seconds: self.status.commits.record(seconds),
             get_path_faults=lambda: self.leadership.faults,
             get_report=lambda: self.leases.probes.encode_reports(self._clock()),
+            on_report=lambda report: self.leadership.on_peer_report(report),
             is_low_priority=lambda: (
                 config.me.site != machine.primary_site
                 or (not config.me.runs_groups and self.leases.probes.is_isolated(self._clock()))
@@ -174,6 +176,7 @@ class Store:
         record = self._policy
         self.leases.grantor.set_modes(record.modes, cluster_policy.pair_of(record, self.directory.members))
         self.policy_changes.wake()
+        self.leadership.wake()
 
     def _on_lease_change(self) -> None:
         self._refresh_watchdog_timeouts()

@@ -56,7 +56,14 @@ def _host_of(endpoint: str) -> str:
 class PeerMonitor:
     """Exchanges heartbeats with the other members that run a store, and tracks which of them are reachable."""
 
-    def __init__(self, config: NodeConfig, get_report: Callable[[], bytes], on_change: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        config: NodeConfig,
+        get_report: Callable[[], bytes],
+        on_change: Callable[[], None],
+        on_report: Callable[[bytes], None] = lambda report: None,
+    ) -> None:
+        self._on_report = on_report
         self._config, self._get_report, self._on_change = config, get_report, on_change
         self._members = config.store_members
         self.transport: Transport | None = None
@@ -124,6 +131,7 @@ class PeerMonitor:
             heartbeat = message.heartbeat_answer
             self.reports[peer] = asyncio.get_running_loop().time(), heartbeat.sight
             self._peer_rounds[peer], self._echoed_rounds[peer] = heartbeat.round, heartbeat.match
+            self._on_report(heartbeat.sight.told)
 
     def responsive_peers(self, within: float) -> frozenset[str]:
         """Return the peers that have confirmed a heartbeat that was sent in the last ``within`` seconds."""

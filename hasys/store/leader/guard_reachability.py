@@ -13,6 +13,7 @@ import json
 import logging
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from contextlib import suppress
 from dataclasses import dataclass
 
 from hasys.config import Member
@@ -40,6 +41,8 @@ MIN_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 5.0, 320.0
 
 The backoff doubles each time, so that a flapping network cannot keep the leadership moving.
 """
+IDLE_CHECK_SECONDS = 5.0
+"""Interval between two checks while no path is lost. A report of a lost path starts a check at once."""
 REPORT_DELAY_SECONDS = 1.0
 """Time for which a path must be lost before it is reported, because single packets get lost."""
 
@@ -185,6 +188,8 @@ class PathReportTracker:
         """For each guard, when its probes resumed after a gap."""
         self._rounds: dict[str, tuple[PathReport, PathReport]] = {}
         """For each guard, the reports of its last two rounds, the older one first."""
+        self.on_path_lost: Callable[[], None] = lambda: None
+        """Called for each probe after which a path counts as lost."""
 
     def on_probe(self, probe: ProbeRequest, now: float) -> None:
         """Record the network paths that a guard reports as lost in its connectivity probe.
@@ -203,6 +208,8 @@ class PathReportTracker:
             earlier = last
         self._rounds[node] = earlier, report
         self._reports[node] = PathReport(now, frozenset() if just_returned else report.lost & earlier.lost)
+        if self._reports[node].lost:
+            self.on_path_lost()
 
     def reports(self) -> PathReports:
         return self._reports
@@ -230,6 +237,11 @@ def decode_reports(data: bytes, received_at: float) -> PathReports:
         }
     except (ValueError, TypeError):
         return {}
+
+
+def has_lost_path(data: bytes) -> bool:
+    """Return whether encoded reports contain a lost path, without decoding them."""
+    return b", [[" in data  # An age is followed by either [] or a list of paths, which are lists themselves.
 
 
 class LostPaths:
@@ -290,6 +302,8 @@ class ReachabilityMonitor:
         self._name = name
         self._engine = engine
         self._probes = probes
+        self._wakeup = asyncio.Event()
+        probes.on_path_lost = self.wake
         self._get_members = get_members
         self._may_transfer = may_transfer
         self._fault_since: dict[tuple[str, str], float] = {}
@@ -303,21 +317,37 @@ class ReachabilityMonitor:
         self.faults: Mapping[str, tuple[str, ...]] = {}
         """For each member, the faults from :func:`find_path_faults` that have lasted long enough to be reported."""
 
-    async def run(self, get_interval: Callable[[], float], on_change: Callable[[], None]) -> None:
-        """Check every ``get_interval()`` seconds until cancelled.
+    def wake(self) -> None:
+        """Check soon, because the leadership, the members or the primary site may have changed."""
+        self._wakeup.set()
 
-        Call ``on_change`` when faults or lost paths change.
+    def on_peer_report(self, data: bytes) -> None:
+        """Check soon if the reports that another store has sent contain a lost path."""
+        if has_lost_path(data):
+            self.wake()
+
+    async def run(self, get_interval: Callable[[], float], on_change: Callable[[], None]) -> None:
+        """Check until cancelled, and call ``on_change`` when faults or lost paths change.
+
+        Checks are at least ``get_interval()`` seconds apart. They pause while there is nothing to act on.
         """
         while True:
-            await asyncio.sleep(get_interval())
+            self._wakeup.clear()
             before, now = (self.faults, self.lost_paths.reported), asyncio.get_running_loop().time()
             if self._engine.leadership_proof() is None:
                 self._fault_since, self._candidate, self.faults = {}, "", {}
-                self.lost_paths.update(merge_reports(now, self._probes.reports()), now)  # this member may lead soon
+                reports = merge_reports(now, self._probes.reports())
+                self.lost_paths.update(reports, now)  # this member may lead soon
+                if any(report.lost for report in reports.values()):
+                    self.wake()
             else:
                 await self._check(now)
             if (self.faults, self.lost_paths.reported) != before:
                 on_change()
+            await asyncio.sleep(get_interval())
+            with suppress(TimeoutError):
+                async with asyncio.timeout(IDLE_CHECK_SECONDS):
+                    await self._wakeup.wait()
 
     async def _check(self, now: float) -> None:
         """Update the faults, and transfer leadership if another voter has better connectivity."""
@@ -333,6 +363,7 @@ class ReachabilityMonitor:
         if not is_misplaced and not any(report.lost for report in reports.values()):  # the common case
             self._fault_since, self._candidate, self.faults = {}, "", {}
             return
+        self.wake()  # Delays and backoffs end without an event.
         self.faults = dict(self._persistent_faults(find_path_faults(reports, members, status, self._name), now))
         if self._name not in members:
             return

@@ -12,6 +12,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -328,9 +329,7 @@ class RaftEngine:
             self._config,
             contexts,
             TransportCallbacks(
-                on_message=lambda peer, message, network: self._deliver_event_to_core(
-                    lambda now: core.receive(now, peer, message, network)
-                ),
+                on_message=partial(self._on_message, core),
                 on_connected=lambda peer: self._deliver_event_to_core(lambda now: core.on_connected(now, peer)),
                 on_disconnected=lambda peer: self._deliver_event_to_core(lambda now: core.on_disconnected(now, peer)),
                 on_peer_closed=lambda peer: self._deliver_event_to_core(lambda now: core.on_peer_closed(now, peer)),
@@ -358,6 +357,11 @@ class RaftEngine:
             check_task.cancel()
             self._timer.cancel()
             await transport.stop()
+
+    def _on_message(self, core: RaftCore, peer: str, message: pb.Message, network: int) -> None:
+        self._deliver_event_to_core(lambda now: core.receive(now, peer, message, network))
+        if message.HasField("heartbeat_answer"):
+            self._callbacks.on_report(message.heartbeat_answer.sight.told)
 
     def _on_other_generation(self, peer: str, hello: pb.Hello) -> None:
         """Handle a peer whose log belongs to another cluster generation, and stop if this member must yield."""
@@ -452,7 +456,7 @@ class RaftEngine:
             core.role,
             core.leader,
             core.term,
-            core.leadership_proof() is not None,
+            self.leadership_proof() is not None,
             rejected_by,
             self.awaited_remote_members(),
         )

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import cast
 
@@ -14,6 +16,9 @@ from hasys.model.network_faults import LARGE_PACKETS_LOST
 from hasys.store.interfaces import EngineStatus, ReconfigurableEngine
 from hasys.store.leader.guard_reachability import (
     FAULT_DELAY_SECONDS,
+    IDLE_CHECK_SECONDS,
+    PROBE_ROUND_SECONDS,
+    REPORT_DELAY_SECONDS,
     REPORT_MAX_AGE_SECONDS,
     LostPaths,
     PathReport,
@@ -22,9 +27,11 @@ from hasys.store.leader.guard_reachability import (
     decode_reports,
     find_better_leader,
     find_path_faults,
+    has_lost_path,
     merge_faults,
     merge_reports,
 )
+from tests.support.cli import virtual_time
 
 MEMBERS = {
     name: Member(name, role, (f"10.77.0.{host}", f"10.78.0.{host}"))
@@ -219,6 +226,87 @@ async def test_removed_member_does_not_transfer_leadership() -> None:
     )
     await monitor._check(1.0)
     assert engine.transfers == []
+
+
+CHECK_INTERVAL = 0.07
+
+
+class CountingEngine(FakeEngine):
+    """An engine that counts the checks of a monitor, and leads only if ``is_leader`` is true."""
+
+    def __init__(self, *, is_leader: bool) -> None:
+        super().__init__({})
+        self.is_leader, self.checks = is_leader, 0
+
+    def leadership_proof(self) -> object:
+        self.checks += 1
+        return object() if self.is_leader else None
+
+
+@asynccontextmanager
+async def running_monitor(engine: FakeEngine, probes: PathReportTracker) -> AsyncIterator[ReachabilityMonitor]:
+    """Yield the running monitor of the witness, one second after its start. Node n1 serves a group."""
+    monitor = ReachabilityMonitor(
+        "w",
+        cast(ReconfigurableEngine, engine),
+        probes,
+        MEMBERS.values,
+        may_transfer=lambda: True,
+        get_serving=lambda: {"n1"},
+    )
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(monitor.run(lambda: CHECK_INTERVAL, lambda: None))
+        await asyncio.sleep(1)
+        yield monitor
+        task.cancel()
+
+
+async def send_probes(probes: PathReportTracker, report: PathReport, rounds: int, interval: float = 0.5) -> None:
+    for _ in range(rounds):
+        await asyncio.sleep(interval)
+        probes.on_probe(ProbeRequest("n1", 1, NetworkPath("n2", 0), report.lost), virtual_time.now())
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_monitor_reports_a_lost_path_and_pauses_again_when_it_is_back(is_leader: bool) -> None:
+    async def scenario() -> None:
+        engine, probes = CountingEngine(is_leader=is_leader), PathReportTracker()
+        async with running_monitor(engine, probes) as monitor:
+            await send_probes(probes, lost_paths("w", networks=(1,)), rounds=2)
+            await asyncio.sleep(REPORT_DELAY_SECONDS + 2 * CHECK_INTERVAL)  # No probe wakes it meanwhile.
+            assert monitor.lost_paths.reported
+            await send_probes(probes, lost_paths(), rounds=2)
+            assert not monitor.lost_paths.reported
+            engine.checks = 0
+            for _ in range(120):
+                await send_probes(probes, lost_paths(), rounds=1)
+                monitor.on_peer_report(probes.encode_reports(virtual_time.now()))
+            assert engine.checks <= 60 / IDLE_CHECK_SECONDS
+
+    virtual_time.run(scenario())
+
+
+def test_report_from_another_store_ends_the_pause_of_the_leader() -> None:
+    async def scenario() -> None:
+        engine, remote = FakeEngine({}), PathReportTracker()
+        async with running_monitor(engine, PathReportTracker()) as monitor:
+            await send_probes(remote, lost_paths("w"), rounds=2, interval=2 * PROBE_ROUND_SECONDS)
+            reported_at = virtual_time.now()
+            engine.peer_reports = {"n2": (reported_at, remote.encode_reports(reported_at))}
+            monitor.on_peer_report(engine.peer_reports["n2"][1])
+            await engine.transfer_requested.wait()
+            assert virtual_time.now() == pytest.approx(reported_at + CHECK_INTERVAL)
+
+    virtual_time.run(scenario())
+
+
+@pytest.mark.parametrize("lossy_nodes", [(), ("n1",), ("n2",), ("n1", "n2")], ids=str)
+def test_lost_path_is_found_in_encoded_reports(lossy_nodes: tuple[str, ...]) -> None:
+    tracker = PathReportTracker()
+    for node in ("n1", "n2"):
+        lost = lost_paths("w").lost if node in lossy_nodes else frozenset()
+        tracker.on_probe(ProbeRequest(node, 1, NetworkPath("w", 0), lost), 1.0)
+    assert has_lost_path(tracker.encode_reports(1.0)) == bool(lossy_nodes)
 
 
 def test_port_fault_is_omitted_when_whole_address_is_unreachable() -> None:
