@@ -42,6 +42,10 @@ class ReadQueue:
     def add(self, on_done: ConfirmCallback) -> None:
         self._unassigned.append(on_done)
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._unassigned and not self._assigned
+
     def on_round_sent(self, round_number: int) -> bool:
         """Assign all new linearizable reads to the heartbeat round being sent. Return whether any read is waiting."""
         self._assigned.extend((round_number, on_done) for on_done in self._unassigned)
@@ -153,6 +157,8 @@ class Heartbeats:
 
     def confirm_reads(self) -> None:
         """Complete the reads that a majority has confirmed, and bring the next round forward if more are waiting."""
+        if self.reads.is_empty:
+            return
         answered = self._tracker.highest_value_with_quorum(
             self.round, (p.answered_round for p in self._tracker.admitted_voters())
         )
@@ -212,6 +218,8 @@ class LogReplicator:
         Only an entry of the current term is committed by counting replicas. It commits the earlier entries with it.
         """
         journal, committed = self._journal, self._state.commit_index
+        if committed >= journal.last_index:
+            return
         durable = self._tracker.highest_value_with_quorum(
             journal.durable_index, (p.match_index for p in self._tracker.admitted_voters())
         )

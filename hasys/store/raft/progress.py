@@ -233,11 +233,12 @@ class ProgressTracker:
 
         A voter that has lost its journal is left out until the leader has admitted it again.
         """
-        return [p for p in self.voters().values() if p.voting]
+        voters = self._members.voters
+        return [p for peer, p in self.progress.items() if p.voting and peer in voters]
 
     def highest_value_with_quorum(self, own: Number | None, others: Iterable[Number | None]) -> Number | None:
         """Return the highest value that a majority of the voters has reached, or None if too few values are known."""
-        values = sorted((value for value in (own, *others) if value is not None), reverse=True)
+        values = sorted([value for value in (own, *others) if value is not None], reverse=True)
         return values[self._members.majority - 1] if len(values) >= self._members.majority else None
 
     def time_since_quorum(self, now: float) -> float:
