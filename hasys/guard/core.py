@@ -130,9 +130,9 @@ class Guard:
                     (group, epoch, self.fences.is_fencing(group))
                     for group, epoch in self.persistent_state.held_groups_with_non_addresses
                 )
-                message = replace(
-                    message, lingering=lingering, cannot_self_fence=self.fences.emergency_reset.is_disabled
-                )
+                cannot_self_fence = self.fences.emergency_reset.is_disabled
+                if lingering or cannot_self_fence:
+                    message = replace(message, lingering=lingering, cannot_self_fence=cannot_self_fence)
             if holder.instances and self.persistent_state.level >= cluster_level.FARMS:
                 message = replace(
                     message, instances=holder.instances.states_for_keepalive(), share_seq=holder.instances.share_seq

@@ -9,19 +9,18 @@ import heapq
 import itertools
 import select
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 LAG_WINDOW_SECONDS = 30.0
 """The worst delay is remembered for between one and two windows of this length."""
 
 
-@dataclass(order=True, slots=True)
+@dataclass(slots=True)
 class Timer:
     """A callback that is due at ``when``, in seconds on the loop's clock."""
 
     when: float
-    order: int
-    callback: Callable[[], None] | None = field(compare=False)
+    callback: Callable[[], None] | None
 
     def cancel(self) -> None:
         """Cancel the timer. This has no effect if it has already run."""
@@ -59,7 +58,7 @@ class EventLoop:
         self._epoll = select.epoll()
         self._readers: dict[int, Callable[[], None]] = {}
         self._writers: dict[int, Callable[[], None]] = {}
-        self._timers: list[Timer] = []
+        self._timers: list[tuple[float, int, Timer]] = []
         self._order = itertools.count()
         self._running = False
 
@@ -84,8 +83,8 @@ class EventLoop:
             self._epoll.unregister(fd)
 
     def call_at(self, when: float, callback: Callable[[], None]) -> Timer:
-        timer = Timer(when, next(self._order), callback)
-        heapq.heappush(self._timers, timer)
+        timer = Timer(when, callback)
+        heapq.heappush(self._timers, (when, next(self._order), timer))
         return timer
 
     def now(self) -> float:
@@ -106,13 +105,13 @@ class EventLoop:
 
         Timers run first, because the lease depends on them.
         """
-        while self._timers and self._timers[0].callback is None:
+        while self._timers and self._timers[0][2].callback is None:
             heapq.heappop(self._timers)  # cancelled, so there is no need to wake for it
-        timeout = max(0.0, self._timers[0].when - self._clock()) if self._timers else -1
+        timeout = max(0.0, self._timers[0][0] - self._clock()) if self._timers else -1
         ready = self._epoll.poll(timeout)
         now = self._clock()
-        while self._timers and self._timers[0].when <= now:
-            timer = heapq.heappop(self._timers)
+        while self._timers and self._timers[0][0] <= now:
+            _, _, timer = heapq.heappop(self._timers)
             if timer.callback is not None:
                 self.lag.record(now - timer.when, now)
                 timer.callback()

@@ -12,13 +12,20 @@ bytes, truncated to 16 bytes.
 
 from __future__ import annotations
 
-import json
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from hasys.lease.wire import MAC_LENGTH, MAX_DATAGRAM_BYTES, DatagramRefused, cluster_tag, compute_mac, verify_signed
+from hasys.lease.wire import (
+    MAC_LENGTH,
+    MAX_DATAGRAM_BYTES,
+    DatagramRefused,
+    cluster_tag,
+    compute_mac,
+    encode_json,
+    verify_signed,
+)
 
 MAGIC = b"HSP1"
 _HEADER = struct.Struct(">4sBB8sQ")
@@ -62,7 +69,7 @@ def encode(message: ProbeRequest | ProbeReply, cluster: str, key: bytes, length:
     kind = _REQUEST if lost else _REPLY
     name = message.node.encode()
     signed = _HEADER.pack(MAGIC, kind, len(name), cluster_tag(cluster), message.number) + name
-    signed += json.dumps([message.path, *lost], separators=(",", ":")).encode()
+    signed += encode_json([message.path, *lost])
     signed = signed.ljust(min(length, MAX_DATAGRAM_BYTES) - MAC_LENGTH)
     return signed + compute_mac(key, signed)
 

@@ -302,7 +302,8 @@ class LeaseHolder:
         The effect omits groups that are not permitted yet, because they have nothing in the kernel to extend.
         """
         for group, end in until.items():
-            self._held[group] = replace(self._held[group], until=max(end, self._held[group].until))
+            if end > self._held[group].until:
+                self._held[group] = replace(self._held[group], until=end)
         extended = {
             group: self._held[group].until for group in until if self._held[group].permitted_version is not None
         }

@@ -128,4 +128,4 @@ def has_relevant_change(previous: KeepAlive | None, current: KeepAlive) -> bool:
         return True
     if previous.overrides != current.overrides or previous.retained != current.retained:
         return True
-    return replace(previous.health, lag=0.0) != replace(current.health, lag=0.0)
+    return previous.health != current.health and replace(previous.health, lag=current.health.lag) != current.health

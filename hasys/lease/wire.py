@@ -13,6 +13,7 @@ import hashlib
 import hmac
 import json
 import math
+import operator
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -32,6 +33,7 @@ _KEEPALIVE, _GRANT, _HINT = 1, 2, 3
 _MIN_DATAGRAM_BYTES = _HEADER.size + 1 + MAC_LENGTH
 _MAX_NETWORKS = 32
 _NO_FARMS: list[Any] = [0, []]
+_JSON_ENCODER = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, check_circular=False)
 
 GroupEpoch = tuple[str, int]
 """A group name and an epoch."""
@@ -244,12 +246,17 @@ def cluster_tag(cluster: str) -> bytes:
     return hashlib.sha256(cluster.encode()).digest()[:8]
 
 
+def encode_json(body: object) -> bytes:
+    """Return the compact JSON of a datagram's body. ``json.dumps`` would create an encoder for each datagram."""
+    return _JSON_ENCODER.encode(body).encode()
+
+
 def encode(message: LeaseMessage, key: bytes) -> bytes:
     """Return the signed datagram. Raise :class:`DatagramRefused` (``too-long``) above :data:`MAX_DATAGRAM_BYTES`."""
     kind, body = _encode_body(message)
     name = message.node.encode()
     header = _HEADER.pack(_MAGIC, _FORMAT, kind, len(name), cluster_tag(message.cluster), message.seq, message.nonce)
-    signed = header + name + json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode()
+    signed = header + name + encode_json(body)
     if len(signed) + MAC_LENGTH > MAX_DATAGRAM_BYTES:
         raise DatagramRefused("too-long", f"{len(signed) + MAC_LENGTH} bytes to send, at most {MAX_DATAGRAM_BYTES}")
     return signed + compute_mac(key, signed)
@@ -287,7 +294,7 @@ def verify_signed(datagram: bytes, start: int, length: int, key_of: Callable[[st
     if not hmac.compare_digest(compute_mac(key, datagram[:-MAC_LENGTH]), datagram[-MAC_LENGTH:]):
         raise DatagramRefused("wrong-key", node)
     try:
-        return node, json.loads(datagram[end:-MAC_LENGTH])
+        return node, json.loads(datagram[end:-MAC_LENGTH].decode())
     except (ValueError, RecursionError):
         raise DatagramRefused("malformed", "body is not valid JSON") from None
 
@@ -382,6 +389,8 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
 
 def _sanitize_text(text: str) -> str:
     """Return free text in the form that a receiver accepts: one printable line of bounded length."""
+    if len(text) <= MAX_TEXT_CHARS and text.isprintable():
+        return text
     return "".join(c if c.isprintable() else " " for c in text[:MAX_TEXT_CHARS])
 
 
@@ -422,10 +431,12 @@ class JsonDecoder:
 
     def rows(self, value: object, *columns: Callable[[object], Any]) -> tuple[Any, ...]:
         """Decode a list of rows, each of which has a group name followed by one value per decoder in ``columns``."""
+        if value == []:
+            return ()
         rows = []
         for entry in self.bounded_list(value):
             group, *values = self.fixed_length_list(entry, 1 + len(columns))
-            rows.append((self.text(group), *(decode(cell) for decode, cell in zip(columns, values, strict=True))))
+            rows.append((self.text(group), *map(operator.call, columns, values)))
         return tuple(rows)
 
     def interface_faults(self, value: object) -> tuple[InterfaceFault, ...]:
@@ -510,7 +521,7 @@ class _BodyDecoder(JsonDecoder):
             self.body, 9, _NO_FARMS
         )
         share_seq, shares = self.fixed_length_list(farms, 2)
-        age, ttl, keepalive, fence_budget = (self.seconds(t) for t in self.fixed_length_list(times, 4))
+        age, ttl, keepalive, fence_budget = map(self.seconds, self.fixed_length_list(times, 4))
         return Grant(
             self.cluster, self.text(leader), self.number(term), self.node, self.seq, self.nonce, self.number(version),
             age, ttl, self.rows(groups, self.number, self.number), self.rows(withheld, self.number), self.flag(probe),

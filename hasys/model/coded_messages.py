@@ -139,7 +139,7 @@ def concat(*parts: object) -> str:
 def join_texts(separator: str, texts: Iterable[object]) -> str:
     """Join the texts like ``str.join``, but keep their codes."""
     parts = [part for text in texts for part in (separator, text)]
-    return concat(*parts[1:])
+    return concat(*parts[1:]) if parts else ""
 
 
 def transform_keeping_codes(text: str, function: Callable[[str], str]) -> str:

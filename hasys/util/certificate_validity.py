@@ -11,6 +11,7 @@ import ipaddress
 import math
 import time
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from hasys.model import key_generation
@@ -40,16 +41,7 @@ class Validity:
 def read_validity(certificate: Path) -> Validity:
     """Return the validity period of a PEM certificate. Raise ``ConfigRefused``, naming the file, on failure."""
     try:
-        der = _first_certificate_der(certificate.read_text("ascii"))
-        _, body, _ = _read_der_element(der, 0)
-        tag, offset, end = _read_der_element(der, body)  # the signed part
-        tag, _, end = _read_der_element(der, offset)
-        fields = 3 if tag == _VERSION else 2  # serial number, algorithm, issuer
-        for _ in range(fields):
-            _, _, end = _read_der_element(der, end)
-        _, offset, _ = _read_der_element(der, end)
-        not_before, next_offset = _read_time(der, offset)
-        return Validity(not_before, _read_time(der, next_offset)[0])
+        return _parse_validity(certificate.read_bytes())
     except OSError as e:
         raise ConfigRefused(f"{certificate}: {e.strerror}") from None
     except (ValueError, IndexError):
@@ -85,19 +77,38 @@ def read_names(certificate: Path) -> set[str]:
 def read_key_generation(certificate: Path) -> int:
     """Return the key generation (:mod:`hasys.model.key_generation`) of a PEM certificate. Raise ``ConfigRefused``."""
     try:
-        der = _first_certificate_der(certificate.read_text("ascii"))
-        signed_part = _children(_children(_children(der)[0][1])[0][1])
-        _, subject = signed_part[5 if signed_part[0][0] == _VERSION else 4]
-        attributes = (_children(_children(part)[0][1]) for _, part in _children(subject))
-        return key_generation.parse(
-            next((value.decode() for (_, kind), (_, value) in attributes if kind == _SERIAL_NUMBER), "")
-        )
+        return _parse_key_generation(certificate.read_bytes())
     except OSError as e:
         raise ConfigRefused(f"{certificate}: {e.strerror}") from None
     except (ValueError, IndexError):
         raise ConfigRefused(
             msg("certificate_file.not_pem", "{path}: not a PEM certificate", path=certificate)
         ) from None
+
+
+@lru_cache(maxsize=4)  # The guard reads its certificate every second.
+def _parse_validity(pem: bytes) -> Validity:
+    der = _first_certificate_der(pem.decode("ascii"))
+    _, body, _ = _read_der_element(der, 0)
+    tag, offset, end = _read_der_element(der, body)  # the signed part
+    tag, _, end = _read_der_element(der, offset)
+    fields = 3 if tag == _VERSION else 2  # serial number, algorithm, issuer
+    for _ in range(fields):
+        _, _, end = _read_der_element(der, end)
+    _, offset, _ = _read_der_element(der, end)
+    not_before, next_offset = _read_time(der, offset)
+    return Validity(not_before, _read_time(der, next_offset)[0])
+
+
+@lru_cache(maxsize=4)
+def _parse_key_generation(pem: bytes) -> int:
+    der = _first_certificate_der(pem.decode("ascii"))
+    signed_part = _children(_children(_children(der)[0][1])[0][1])
+    _, subject = signed_part[5 if signed_part[0][0] == _VERSION else 4]
+    attributes = (_children(_children(part)[0][1]) for _, part in _children(subject))
+    return key_generation.parse(
+        next((value.decode() for (_, kind), (_, value) in attributes if kind == _SERIAL_NUMBER), "")
+    )
 
 
 def _children(der: bytes) -> list[tuple[int, bytes]]:

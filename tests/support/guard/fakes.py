@@ -49,8 +49,8 @@ class VirtualLoop(EventLoop):
     def advance(self, seconds: float) -> None:
         """Advance the clock by ``seconds`` and run the timers that become due, in order."""
         end = self.time + seconds
-        while self._timers and self._timers[0].when <= end:
-            timer = heapq.heappop(self._timers)
+        while self._timers and self._timers[0][0] <= end:
+            _, _, timer = heapq.heappop(self._timers)
             self.time = max(self.time, timer.when)
             if timer.callback is not None:
                 timer.callback()
