@@ -252,6 +252,7 @@ nav:
           - development/decisions/0053-tasks.md
           - development/decisions/0054-second-factor-and-confirmation.md
           - development/decisions/0055-protected-web-manager.md
+          - development/decisions/0058-virtual-mac.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

@@ -21,6 +21,7 @@ from hasys.guard import address_filter_ruleset, restored_ruleset_detection
 from hasys.guard.address_filter_ruleset import Permission, permitted_set_name
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
+from hasys.guard.virtual_mac import VirtualMac
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import is_instance
 
@@ -85,6 +86,9 @@ class AddressFilter:
 
     found_restored = False
     """Whether :meth:`adopt` found a table from a saved ruleset. The first :meth:`install` replaces such a table."""
+
+    virtual_macs: frozenset[VirtualMac] = frozenset()
+    """The virtual MAC addresses for which :meth:`install` creates rules."""
 
     def __init__(self, nft: Nft, elements: NftElements, table: str, clock: Callable[[], float]) -> None:
         self.table = table
@@ -177,11 +181,15 @@ class AddressFilter:
         script = [f"add table netdev {self.table}\ndelete table netdev {self.table}"] if recreate else []
         script.append(address_filter_ruleset.base_commands(self.table))
         script += [
-            address_filter_ruleset.interface_chain_commands(self.table, i, carries_addresses=True)
+            address_filter_ruleset.interface_chain_commands(
+                self.table, i, carries_addresses=True, macs=self.virtual_macs
+            )
             for i in sorted(address_interfaces)
         ]
         script += [
-            address_filter_ruleset.interface_chain_commands(self.table, i, carries_addresses=False)
+            address_filter_ruleset.interface_chain_commands(
+                self.table, i, carries_addresses=False, macs=self.virtual_macs
+            )
             for i in sorted(other_interfaces)
         ]
         script += address_filter_ruleset.filter_address_commands(self.table, sorted(desired))

@@ -10,8 +10,10 @@ from collections.abc import Collection, Iterable, Mapping
 
 from hasys.guard.address_filter import FilterError, FilterModified
 from hasys.guard.farm.bucket_controller import BucketController
+from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state import GuardState
+from hasys.guard.virtual_mac import UnicastFilter, VirtualMac, planned_macs
 from hasys.lease.holder_actions import Permit, Revoke
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
@@ -24,6 +26,8 @@ class FilterController:
         self._filter, self._deps, self._state = deps.address_filter, deps, state
         state.problems["gate"] = deps.filter_error
         self.buckets = BucketController(deps, state)
+        self._unicast_filter = UnicastFilter(deps.links)
+        self._installed_macs: frozenset[VirtualMac] = frozenset()
 
     def sync_table_with_plans(self) -> None:
         """Update the table and its chains to match the current plans and interfaces. May raise ``Refused``."""
@@ -36,12 +40,17 @@ class FilterController:
             # filtered until it is off its interface
             desired |= frozenset(self._deps.machine.present_addresses(dropped))
             address_interfaces, other_interfaces = self._interfaces_needing_rules()
-            if (desired, address_interfaces, other_interfaces) != (
+            macs = address_filter.virtual_macs = self._planned_macs()
+            if (desired, address_interfaces, other_interfaces, macs) != (
                 address_filter.filtered,
                 address_filter.address_interfaces,
                 address_filter.other_interfaces,
+                self._installed_macs,
             ) or not address_filter.is_installed:
                 address_filter.install(address_interfaces, other_interfaces, desired)
+            if macs or self._installed_macs:
+                self._installed_macs = macs
+                self._unicast_filter.update(macs)
             self._state.problems["gate"] = ""
         except (FilterError, OSError) as e:
             self._state.problems["gate"] = str(e)
@@ -123,6 +132,11 @@ class FilterController:
     def _build_revocations(self, groups: Iterable[str], reason: str) -> list[Revoke]:
         held = self._deps.holder.held_groups()
         return [Revoke(group, held[group].epoch, reason) for group in groups if group in held]
+
+    def _planned_macs(self) -> frozenset[VirtualMac]:
+        plans = self._state.persistent.plans.values()
+        entries = [e for stored in plans for e in stored.plan.entries if isinstance(e, AddressEntry) and e.mac]
+        return planned_macs(entries, self._deps.links.links()) if entries else frozenset()
 
     def _interfaces_needing_rules(self) -> tuple[frozenset[str], frozenset[str]]:
         """Return the interfaces that carry filtered addresses, and the other interfaces that need rules."""

@@ -33,6 +33,8 @@ import zlib
 from collections.abc import Iterable
 from enum import StrEnum
 
+from hasys.guard import virtual_mac
+
 
 class Permission(StrEnum):
     """The kind of traffic that the address filter permits for an address.
@@ -137,13 +139,16 @@ def base_commands(table: str) -> str:
     ))  # fmt: skip
 
 
-def interface_chain_commands(table: str, interface: str, *, carries_addresses: bool) -> str:
+def interface_chain_commands(
+    table: str, interface: str, *, carries_addresses: bool, macs: Iterable[virtual_mac.VirtualMac] = ()
+) -> str:
     """Return the commands that create both chains of an interface and replace their rules in one transaction."""
     name = chain_suffix(interface)
     ingress, egress = (_CARRIER_IN, _CARRIER_OUT) if carries_addresses else (_OTHER_IN, _OTHER_OUT)
+    mac_ingress, mac_egress = virtual_mac.interface_rules(interface, macs)
     return "\n".join((
-        _base_chain_commands(table, f"in_{name}", interface, "ingress", ingress),
-        _base_chain_commands(table, f"out_{name}", interface, "egress", egress),
+        _base_chain_commands(table, f"in_{name}", interface, "ingress", (*ingress, *mac_ingress)),
+        _base_chain_commands(table, f"out_{name}", interface, "egress", (*egress, *mac_egress)),
     ))  # fmt: skip
 
 

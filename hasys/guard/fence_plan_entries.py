@@ -10,6 +10,7 @@ from typing import Any, TypeAlias
 
 from hasys.guard import json_fields
 from hasys.guard.json_fields import BadMessage
+from hasys.model.virtual_mac import is_unicast_mac
 
 _DEVICE = re.compile(r"\d{1,10}:\d{1,10}")
 _INTERFACE = re.compile(r"^[^\s/\"\\{};,*$@:]{1,15}$")
@@ -30,13 +31,16 @@ class AddressEntry:
     interface: str
     address: str
     resource: str
+    mac: str = ""
+    """The virtual MAC address, or "" if the address uses that of the interface."""
 
     @property
     def key(self) -> Address:
         return Address(self.interface, self.address)
 
     def to_json(self) -> dict[str, Any]:
-        return {"kind": "address", "interface": self.interface, "address": self.address, "resource": self.resource}
+        location = {"interface": self.interface, "address": self.address, "resource": self.resource}
+        return {"kind": "address", **location, **({"mac": self.mac} if self.mac else {})}
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -168,7 +172,10 @@ def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
     match raw.get("kind"):
         case "address":
             parsed = parse_address(raw.get("interface"), raw.get("address"), where)
-            return AddressEntry(parsed.interface, parsed.address, resource)
+            mac = raw.get("mac", "")
+            if not isinstance(mac, str) or (mac and not is_unicast_mac(mac)):
+                raise BadMessage(f"{where}.mac: {json_fields.safe_repr(mac)} is not a valid MAC address")
+            return AddressEntry(parsed.interface, parsed.address, resource, mac)
         case "cgroup":
             return CgroupEntry(json_fields.get_path(raw, "path", f"{where}.path"), resource)
         case "mount":

@@ -125,6 +125,15 @@ class NetworkMonitor:
                 del self._defended[key]
                 self._synced_inputs = None
 
+    def gateways(self, interface: str) -> tuple[str, ...]:
+        """Return the addresses of the default gateways on an interface."""
+        return self._gateways.get(interface, ())
+
+    def responding_neighbors(self, interface: str) -> list[str]:
+        """Return the addresses of the gateways and members that answer this node's probes on an interface."""
+        state = self._interfaces.get(interface)
+        return [n.address for n in state.neighbors if state.health.is_responding(n)] if state else []
+
     async def _probe_address_conflict(self, interface: str, address: str) -> None:
         await checkpoint()  # lets addresses that start together share one refresh
         if self._synced_inputs is None:

@@ -60,8 +60,8 @@ def to_plan_entry(target: FenceTarget, runner: ResourceRunner) -> PlanEntry:
     """Convert a driver's fence target to an entry of the guard's plan."""
     resource = runner.resource.metadata.name
     match target:
-        case AddressTarget(interface, address):
-            return AddressEntry(interface, address, resource)
+        case AddressTarget(interface, address, mac):
+            return AddressEntry(interface, address, resource, mac)
         case CgroupTarget(path):
             return CgroupEntry(path, resource)
         case MountTarget(device, point, number, seq):

@@ -84,6 +84,7 @@ from hasys.resources.preflight import Preflight
 from hasys.resources.registry import DriverFactory
 from hasys.resources.systemd_unit.systemctl import Systemctl, node_unit_name
 from hasys.resources.virtual_ip.addresses import AddressTable
+from hasys.resources.virtual_ip.announce import Announcer
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.mounts import MountManager
 from hasys.util import group_state_files
@@ -332,6 +333,8 @@ class Agent:
                 databases.get_or_create_replica,
                 directories.ensure_worker_supervisor,
                 self.networks.monitor.watch_address_conflicts,
+                announcer=Announcer(self.networks.monitor.gateways),
+                get_neighbors=self.networks.monitor.responding_neighbors,
                 address_conflict=registrar.find_local_address_conflict,
                 get_farm=partial(find_farm, self.cache, config.name),
                 get_volume_record=lambda volume: ReplicaRecordClient(config.name, self.cache, store, ref_of(volume)),

@@ -42,6 +42,8 @@ class AddressTarget:
 
     interface: str
     address: str
+    mac: str = ""
+    """The virtual MAC address, or "" if the address uses that of the interface."""
 
 
 @dataclass(frozen=True, slots=True)

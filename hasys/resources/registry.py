@@ -88,6 +88,8 @@ class DriverFactory:
     """Return the worker that serves the replicated directories of the resource's group."""
     watch_claims: ClaimWatcher = NO_CLAIM_WATCHER
     announcer: Announcer = field(default_factory=Announcer)
+    get_neighbors: Callable[[str], list[str]] = lambda interface: []
+    """Return the addresses of the gateways and members that answer this node on an interface."""
     drbd: DrbdAdmin = field(default_factory=DrbdAdmin)
     address_conflict: Callable[[pb.VirtualIP], str] = lambda resource: ""
     """Return why hasys must not manage an address, or "" if it may."""

@@ -83,6 +83,8 @@ class _FormatEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Format.ValueTy
     """A fully qualified domain name: shop.example.com."""
     FORMAT_NETBIOS_NAME: _Format.ValueType  # 70
     """A NetBIOS name: at most 15 letters, digits, '-' and '_'."""
+    FORMAT_VIRTUAL_MAC: _Format.ValueType  # 81
+    """The word auto, or a unicast MAC address: 00:00:5e:00:01:33."""
     FORMAT_PERSON: _Format.ValueType  # 40
     """The name of a user or of a directory service's group: one printable line."""
     FORMAT_SHA256: _Format.ValueType  # 41
@@ -147,6 +149,8 @@ FORMAT_DOMAIN: Format.ValueType  # 62
 """A fully qualified domain name: shop.example.com."""
 FORMAT_NETBIOS_NAME: Format.ValueType  # 70
 """A NetBIOS name: at most 15 letters, digits, '-' and '_'."""
+FORMAT_VIRTUAL_MAC: Format.ValueType  # 81
+"""The word auto, or a unicast MAC address: 00:00:5e:00:01:33."""
 FORMAT_PERSON: Format.ValueType  # 40
 """The name of a user or of a directory service's group: one printable line."""
 FORMAT_SHA256: Format.ValueType  # 41

@@ -11,7 +11,7 @@ import re
 import signal
 from collections.abc import Callable, Mapping
 
-from hasys.model import cgroup_path_validation
+from hasys.model import cgroup_path_validation, virtual_mac
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import parse_rate
 from hasys.model.directory_exclusions import is_pattern
@@ -404,6 +404,17 @@ def _make_pattern_check(description: str, pattern: str, error: str) -> Callable[
     return check
 
 
+def check_virtual_mac(text: str) -> str:
+    """`auto`, or a unicast MAC address such as `00:00:5e:00:01:33`."""
+    if text == virtual_mac.AUTO or virtual_mac.is_unicast_mac(text):
+        return ""
+    return msg(
+        "format.virtual_mac",
+        "{text} is not a unicast MAC address: use auto, or an address with colons such as 00:00:5e:00:01:33",
+        text=_quote(text),
+    )
+
+
 check_system_user = _make_pattern_check(
     "User name or decimal uid.",
     r"[a-z_][a-z0-9_-]{0,31}\$?|\d{1,10}",
@@ -477,6 +488,7 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
             "or digit",
         ),
     ),
+    rules_pb2.FORMAT_VIRTUAL_MAC: check_virtual_mac,
     rules_pb2.FORMAT_SHARE_OPTION: check_share_option,
     rules_pb2.FORMAT_PERSON: check_user_name,
     rules_pb2.FORMAT_SHA256: _make_pattern_check(

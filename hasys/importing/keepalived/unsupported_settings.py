@@ -34,7 +34,7 @@ _NAMES_BY_REASON = {
         vrrp_garp_master_refresh vrrp_garp_master_refresh_repeat vrrp_garp_lower_prio_delay vrrp_garp_lower_prio_repeat
         vrrp_garp_interval vrrp_gna_interval vrrp_garp_extra_if""",
     msg(
-        "keepalived.virtual_mac", "addresses are assigned to the interface itself and announced to clients with ARP"
+        "keepalived.virtual_mac", "hasys creates no extra interface; to keep the MAC address, set spec.virtualMAC"
     ): "use_vmac use_vmac_addr vmac_xmit_base use_ipvlan",
     msg(
         "keepalived.promote_secondaries", "set it with sysctl: net.ipv4.conf.all.promote_secondaries"

@@ -11,6 +11,7 @@ import ipaddress
 import socket
 import struct
 import weakref
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -29,6 +30,7 @@ IPV6_SYSCTL_DIR = Path("/proc/sys/net/ipv6/conf")
 
 _ETHERTYPE_IPV6 = 0x86DD
 _ALL_NODES = ipaddress.IPv6Address("ff02::1").packed
+_SOLICITED_NODE_PREFIX = ipaddress.IPv6Address("ff02::1:ff00:0").packed[:13]
 _ICMPV6 = 58
 _ROUTER_FLAG, _OVERRIDE_FLAG = 0x80000000, 0x20000000
 
@@ -54,6 +56,25 @@ def build_frames(address: str, link: Link, *, router: bool = False) -> tuple[byt
         arp.build_packet(arp.REPLY, link.mac, ip.packed, ip.packed, link.mac, hardware=link.hardware),
     )
     return tuple(_add_link_header(link, link.broadcast, arp.ETHERTYPE, packet) for packet in packets)
+
+
+def build_queries(address: str, link: Link, neighbors: Iterable[str]) -> list[bytes]:
+    """Return the Ethernet frames in which ``address`` asks for each neighbor of the same IP version.
+
+    A neighbor that answers must record the sender's MAC address (RFC 826, RFC 4861 section 7.2.3). This also updates
+    routers that are configured to ignore unsolicited announcements.
+    """
+    if (link.hardware, len(link.mac)) != (ETHERNET, 6):
+        return []
+    ip, frames = ipaddress.ip_address(address), []
+    for target in (n.packed for n in map(ipaddress.ip_address, neighbors) if n.version == ip.version and n != ip):
+        if ip.version == 4:
+            frames.append(arp.build_frame(arp.REQUEST, link.mac, ip.packed, target))
+        else:
+            group = _SOLICITED_NODE_PREFIX + target[13:]
+            packet = _build_icmpv6(ip.packed, group, struct.pack("!BBHI", 135, 0, 0, 0) + target + b"\1\1" + link.mac)
+            frames.append(_add_link_header(link, b"\x33\x33" + group[12:], _ETHERTYPE_IPV6, packet))
+    return frames
 
 
 def _add_link_header(link: Link, destination: bytes, protocol: int, packet: bytes) -> bytes:
@@ -83,7 +104,9 @@ class Announcer:
     must not pay that cost for each of them.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, get_gateways: Callable[[str], Iterable[str]] = lambda interface: ()) -> None:
+        """Create the sender. ``get_gateways`` returns the routers on an interface, which are also queried."""
+        self._get_gateways = get_gateways
         self._socket: socket.socket | None = None
 
     def send(self, address: str, link: Link) -> None:
@@ -92,7 +115,8 @@ class Announcer:
             self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
             weakref.finalize(self, self._socket.close)
         router = ":" in address and read_value(IPV6_SYSCTL_DIR / link.name / "forwarding") not in ("", "0")
-        for frame in build_frames(address, link, router=router):
+        queries = build_queries(address, link, self._get_gateways(link.name))
+        for frame in (*build_frames(address, link, router=router), *queries):
             self._socket.sendto(frame, (link.name, 0))
 
 
@@ -100,9 +124,14 @@ def _build_advertisement(ip: bytes, mac: bytes, router: bool) -> bytes:
     option = bytes(-(2 + len(mac)) % 8) + mac  # The length is in units of 8 bytes. InfiniBand pads in front.
     flags = _OVERRIDE_FLAG | (_ROUTER_FLAG if router else 0)
     body = struct.pack("!BBHI", 136, 0, 0, flags) + ip + bytes([2, (2 + len(option)) // 8]) + option
-    pseudo_header = ip + _ALL_NODES + struct.pack("!IHBB", len(body), 0, 0, _ICMPV6)
+    return _build_icmpv6(ip, _ALL_NODES, body)
+
+
+def _build_icmpv6(source: bytes, destination: bytes, body: bytes) -> bytes:
+    """Return the IPv6 packet for a neighbor discovery message whose checksum field is zero."""
+    pseudo_header = source + destination + struct.pack("!IHBB", len(body), 0, 0, _ICMPV6)
     body = body[:2] + struct.pack("!H", checksum(pseudo_header + body)) + body[4:]
-    return struct.pack("!IHBB", 0x60000000, len(body), _ICMPV6, 255) + ip + _ALL_NODES + body
+    return struct.pack("!IHBB", 0x60000000, len(body), _ICMPV6, 255) + source + destination + body
 
 
 @dataclass(slots=True)

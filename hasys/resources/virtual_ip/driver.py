@@ -14,18 +14,21 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
+from typing import NoReturn
 
 import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import INFINIBAND, Link
+from hasys.model import virtual_mac
 from hasys.model.coded_messages import msg
 from hasys.resources import spec_defaults
 from hasys.resources.driver import AddressTarget, Driver, DriverContext, FenceTarget, RelayTarget, State, TemporaryError
 from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
 from hasys.resources.virtual_ip.network_interfaces import alternative_name_fault
+from hasys.resources.virtual_ip.virtual_mac_check import check_delivery
 from hasys.v1 import objects_pb2
 
 LINK_GRACE_SECONDS = 1.0
@@ -106,6 +109,7 @@ class VirtualIPDriver(Driver):
         *,
         relay: bool = False,
         first_start: bool = False,
+        get_neighbors: Callable[[str], list[str]] = lambda interface: [],
     ) -> None:
         """Create the driver.
 
@@ -133,6 +137,10 @@ class VirtualIPDriver(Driver):
         self._claimed_at = self._defended_at = float("-inf")
         self._claimant = ""
         """The MAC address of the machine that claimed the address most recently."""
+        self._mac = virtual_mac.resolve(spec.virtual_mac, self.desired.address)
+        self._get_neighbors = get_neighbors
+        self._problem = ""
+        """Why clients cannot reach the address although it is assigned, or ""."""
         self._first_start = first_start
         self._wait_scope: anyio.CancelScope | None = None
 
@@ -143,7 +151,7 @@ class VirtualIPDriver(Driver):
             return (
                 RelayTarget(self.desired.interface, self.desired.address, self.spec.way_in == objects_pb2.Multicast),
             )
-        return (AddressTarget(self.desired.interface, self.desired.address),)
+        return (AddressTarget(self.desired.interface, self.desired.address, self._mac),)
 
     def assignments(self) -> tuple[AssignedAddress, ...]:
         """Return the assignments of the address that this resource manages."""
@@ -171,6 +179,18 @@ class VirtualIPDriver(Driver):
             return
         if self.condition.state is not State.RUNNING:
             self.set_state(State.STARTING)
+        try:
+            async with anyio.create_task_group() as tasks:
+                if self._mac:
+                    tasks.start_soon(
+                        check_delivery, self.desired, self._mac, self._addresses, self._get_neighbors, self._set_problem
+                    )
+                await self._keep_address()
+        except ExceptionGroup as errors:  # The caller reports a single error.
+            raise errors.exceptions[0] from None
+
+    async def _keep_address(self) -> NoReturn:
+        """Add and announce the address, and repair it until cancelled."""
         with self._watch_claims(self.desired.interface, self.desired.address, self._on_address_conflict) as probe:
             if self._first_start and probe is not None:
                 await probe()
@@ -235,8 +255,14 @@ class VirtualIPDriver(Driver):
             self.set_state(State.RUNNING, claim, degraded=True)
             due = min(due or claim_ends, claim_ends)
         else:
-            self.set_state(State.RUNNING, link_warning(link), degraded=False)
+            self.set_state(State.RUNNING, link_warning(link) or self._problem, degraded=bool(self._problem))
         return None if due is None else max(0.0, due - anyio.current_time())
+
+    def _set_problem(self, problem: str) -> None:
+        """Make the running resource degraded with this message, or healthy again if the message is empty."""
+        changed, self._problem = problem != self._problem, problem
+        if changed and self._wait_scope is not None:
+            self._wait_scope.cancel()
 
     async def _ensure_address(self) -> None:
         """Put the address on the right interface with the right prefix length, and remove it everywhere else."""

@@ -40,6 +40,7 @@ def _create_driver(resource: pb.VirtualIP, context: DriverContext, factory: Driv
         conflict,
         relay=relay,
         first_start=first_start,
+        get_neighbors=factory.get_neighbors,
     )
 
 

@@ -84,6 +84,27 @@ def test_address_in_use_in_input_or_store_is_rejected(log: CommandLog, address: 
     assert faulty_fields([group(), vip("d", address=address)], log.machine) == [("d", "spec.address")]
 
 
+def with_mac(obj: pb.Object, mac: str) -> pb.Object:
+    obj.virtual_ip.spec.virtual_mac = mac
+    return obj
+
+
+@pytest.mark.parametrize("mac", ["yes", "Auto", "01:00:5e:00:00:12", "00:00:00:00:00:00", "00-00-5e-00-01-33", "02:01"])
+def test_invalid_virtual_mac_is_rejected(log: CommandLog, mac: str) -> None:
+    assert faulty_fields([group(), with_mac(vip(), mac)], log.machine) == [("ip", "spec.virtualMAC")]
+
+
+def test_virtual_mac_is_shared_only_within_a_group(log: CommandLog) -> None:
+    log.must_put(group("db"), with_mac(vip("a", "db", address="192.0.2.100/24"), "auto"))
+    same = "02:68:C0:00:02:64"
+    assert faulty_fields([with_mac(vip("b", "db"), same)], log.machine) == []
+    assert faulty_fields([group(), with_mac(vip("b"), same)], log.machine) == [("b", "spec.virtualMAC")]
+
+
+def test_farm_cannot_have_a_virtual_mac(log: CommandLog) -> None:
+    assert faulty_fields([group(farm=True), with_mac(vip(), "auto")], log.machine) == [("ip", "spec.virtualMAC")]
+
+
 def test_node_address_is_rejected_as_virtual_ip(log: CommandLog) -> None:
     assert faulty_fields([group(), vip(address="10.77.0.2/24")], log.machine) == [("ip", "spec.address")]
 

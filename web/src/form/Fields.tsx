@@ -38,6 +38,7 @@ const RARELY_USED = new Set([
   'runsIn',
   'standby',
   'timing',
+  'virtualMAC',
   'wayIn',
   'on',
   'fromBackup',

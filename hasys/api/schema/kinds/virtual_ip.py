@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
-from hasys.model import cluster_level
+from hasys.model import cluster_level, virtual_mac
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -22,6 +22,7 @@ def _check_against_state(ref: Ref, vip: pb.VirtualIP, state: PendingState) -> It
         yield from check_nodes_against_group(vip.spec, group)
         yield from _check_interfaces(vip.spec, group, state)
         yield from _check_address_unused(ref, strip_prefix_length(vip.spec.address), state)
+        yield from _check_virtual_mac(ref, vip.spec, group, state)
 
 
 def check_nodes_against_group(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterator[Problem]:
@@ -101,6 +102,34 @@ def _check_address_unused(ref: Ref, address: str, state: PendingState) -> Iterat
         yield "spec.address", message + state.prune_hint(other, ref)
 
 
+def _check_virtual_mac(ref: Ref, spec: pb.VirtualIPSpec, group: pb.Group, state: PendingState) -> Iterator[Problem]:
+    if not spec.virtual_mac:
+        return
+    if group.spec.mode == pb.GroupSpec.Farm:
+        yield (
+            "spec.virtualMAC",
+            msg("validation.farm_virtual_mac", "does not apply to a farm: remove this field, and see spec.wayIn"),
+        )
+    mac = _virtual_mac_of(spec)
+    for other, obj in state.objects("VirtualIP"):
+        if other.group != ref.group and _virtual_mac_of(obj.virtual_ip.spec) == mac:
+            yield (
+                "spec.virtualMAC",
+                msg(
+                    "validation.virtual_mac_in_use",
+                    "{mac} is already used by {other} of group {group!r}, which can run on another node: use auto "
+                    "or another MAC address",
+                    mac=mac,
+                    other=other,
+                    group=other.group,
+                ),
+            )
+
+
+def _virtual_mac_of(spec: pb.VirtualIPSpec) -> str:
+    return virtual_mac.resolve(spec.virtual_mac, strip_prefix_length(spec.address))
+
+
 def _is_same_address(address: str, other: str) -> bool:
     """Return whether ``other``, in any spelling, is the normalized ``address``."""
     try:
@@ -111,6 +140,8 @@ def _is_same_address(address: str, other: str) -> bool:
 
 def _feature_level(vip: pb.VirtualIP) -> tuple[str, int] | None:
     """Return the feature of ``vip`` that needs the highest cluster level, with that level."""
+    if vip.spec.virtual_mac:
+        return msg("feature.virtual_mac", "a virtual MAC address"), cluster_level.FAILOVER_OPTIONS
     if vip.spec.nodes:
         return msg("feature.virtual_ip_nodes", "limiting a VirtualIP to some nodes"), cluster_level.SITE_TAKEOVER
     return None
