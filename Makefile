@@ -4,7 +4,7 @@ BIN    := $(VENV)/bin
 # Every Debian package that `make test` needs. The suites of `make test-all` install their own.
 APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount util-linux nftables libnftables1 iproute2 \
 	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
-	pgbackrest pgbouncer \
+	pgbackrest pgbouncer bird2 frr \
 	bind9-dnsutils etcd-server etcd-client fence-agents
 POSTGRESQL_VERSIONS := 13 14 15 16 17 18
 STAMP  := $(VENV)/.installed

@@ -73,6 +73,7 @@ nav:
           - guides/failure-detection.md
           - guides/fencing.md
           - guides/networks.md
+          - guides/bgp.md
           - guides/etcd.md
           - guides/large-clusters.md
           - guides/ansible.md
@@ -253,6 +254,7 @@ nav:
           - development/decisions/0054-second-factor-and-confirmation.md
           - development/decisions/0055-protected-web-manager.md
           - development/decisions/0058-virtual-mac.md
+          - development/decisions/0059-bgp-addresses.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

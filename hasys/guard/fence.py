@@ -1,7 +1,7 @@
 """Fence groups that this node may no longer hold, in a safe order and without depending on any other process.
 
 1.  Kill the agent and its helpers, so that nothing is started again. Killing a cgroup also works on stopped processes.
-2.  Block the addresses in the kernel, and then remove them from their interfaces.
+2.  Block the addresses in the kernel, and then remove them from their interfaces and delete their BGP routes.
 3.  Abort the FUSE connections of the group, because a process that waits on one could not be killed. Then kill the
    group's processes. Unmount the FUSE file systems only after that, so that no process writes to the underlying
    directory.
@@ -33,7 +33,7 @@ from hasys.guard.fence_plan_entries import (
 )
 from hasys.guard.shared_disk_release import DiskReleaser, ReleaseProgress
 from hasys.guard.state_file import AgentProcess, StoredPlan
-from hasys.linux import cgroup
+from hasys.linux import announced_routes, cgroup
 from hasys.linux.disks import process_holders
 from hasys.linux.netlink import InterfaceAddress, RouteNetlink
 from hasys.linux.procfs import started_at
@@ -185,8 +185,10 @@ class LinuxMachine:
         return started_at(agent.pid) == agent.start_time
 
     def remove_addresses(self, addresses: Iterable[str], interface: str = "") -> None:
-        """Remove the addresses from this interface, or from all interfaces if none is given."""
-        self._route.delete_addresses(self._find_addresses(addresses, interface))
+        """Remove the addresses from this interface, or from all interfaces if none is given, and withdraw them."""
+        planned = tuple(addresses)
+        self._route.delete_addresses(self._find_addresses(planned, interface))
+        announced_routes.delete_routes(self._route, planned)
 
     def present_addresses(self, addresses: Iterable[str], interface: str = "") -> list[str]:
         """Return those of the addresses that are on this interface, or on any interface if none is given."""

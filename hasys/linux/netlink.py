@@ -26,7 +26,7 @@ IFLA_ADDRESS, IFLA_BROADCAST, IFLA_IFNAME, IFLA_MASTER, IFLA_LINKINFO, IFLA_AF_S
 IFLA_INFO_SLAVE_KIND, IFLA_PROP_LIST, IFLA_ALT_IFNAME = 4, 52, 53
 IFLA_INET_CONF = 1
 IPV4_DEVCONF_PROMOTE_SECONDARIES = 20
-IFA_ADDRESS, IFA_LOCAL, IFA_CACHEINFO, IFA_FLAGS, IFA_PROTO = 1, 2, 6, 8, 11
+IFA_ADDRESS, IFA_LOCAL, IFA_CACHEINFO, IFA_FLAGS, IFA_RT_PRIORITY, IFA_PROTO = 1, 2, 6, 8, 9, 11
 IFA_F_SECONDARY, IFA_F_NODAD, IFA_F_DEPRECATED = 0x01, 0x02, 0x20
 """Secondary applies only to IPv4. NODAD applies only to IPv6 and skips duplicate address detection (1 s or more)."""
 IFF_UP, IFF_LOWER_UP = 0x1, 0x10000
@@ -229,7 +229,7 @@ class RouteNetlink(Netlink):
                 raise OSError(code, os.strerror(code))
 
 
-def add_address_request(index: int, address: str, prefix: int, *, deprecated: bool = False) -> Request:
+def add_address_request(index: int, address: str, prefix: int, *, deprecated: bool = False, metric: int = 0) -> Request:
     """Return a request that adds an address to an interface, or updates it if it exists.
 
     The kernel uses a ``deprecated`` IPv6 address as the source of this machine's own connections only if there is no
@@ -241,6 +241,8 @@ def add_address_request(index: int, address: str, prefix: int, *, deprecated: bo
         attrs += attribute(
             IFA_CACHEINFO, _CACHEINFO.pack(0 if deprecated else INFINITE_LIFETIME, INFINITE_LIFETIME, 0, 0)
         )
+    if metric:
+        attrs += attribute(IFA_RT_PRIORITY, struct.pack("=I", metric))
     flags = IFA_F_NODAD if family == socket.AF_INET6 else 0
     return Request(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE, _IFADDR.pack(family, prefix, flags, 0, index) + attrs)
 

@@ -28,6 +28,11 @@ SEVERE_LEVEL = FaultLevel.SILENT
 """The lowest level at which no client can be served."""
 
 
+def bgp_interface(ip_version: int) -> str:
+    """Return the name under which a node reports that it cannot announce addresses. No real interface can have it."""
+    return f"BGP/IPv{ip_version}"
+
+
 class InterfaceLossPolicy(StrEnum):
     """The policy for how many interfaces must fail before a group leaves its node."""
 

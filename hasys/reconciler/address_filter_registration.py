@@ -7,7 +7,7 @@ never blocked or removed.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import anyio
 
@@ -16,6 +16,9 @@ from hasys.config import NodeConfig
 from hasys.config.replacement_request import Replacement
 from hasys.guard.fence_plan_entries import Address, AnyAddress
 from hasys.model.coded_messages import msg
+from hasys.model.network_faults import InterfaceFault
+from hasys.monitors.bgp_daemons import ip_version
+from hasys.monitors.bgp_monitor import BgpMonitor
 from hasys.monitors.network_monitor import MonitoredNetworks, NetworkMonitor
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.in_memory_object_cache import ObjectCache
@@ -63,16 +66,21 @@ class AddressRegistrar:
 
     def candidate_group_addresses(self) -> set[Address]:
         """Return the addresses of all groups for which this node is a candidate, each with its local interface."""
-        addresses = set()
+        return {Address(interface_on(spec, self._node), address_of(spec)) for spec in self._candidate_specs()}
+
+    def bgp_ip_versions(self) -> set[int]:
+        """Return the IP versions of the addresses that this node may have to announce by BGP."""
+        return {ip_version(spec.address) for spec in self._candidate_specs() if spec.bgp}
+
+    def _candidate_specs(self) -> Iterator[pb.VirtualIPSpec]:
         for name, group in self._cache.groups.items():
             if all(candidate.name != self._node for candidate in group.spec.nodes):
                 continue
             for resource in self._cache.resources(name).values():
                 if not isinstance(resource, pb.VirtualIP) or self.find_local_address_conflict(resource):
                     continue
-                if interface := interface_on(resource.spec, self._node):
-                    addresses.add(Address(interface, address_of(resource.spec)))
-        return addresses
+                if interface_on(resource.spec, self._node):
+                    yield resource.spec
 
     def find_local_address_conflict(self, resource: pb.VirtualIP) -> str:
         """Return an error message if the virtual IP is one of this machine's own addresses, otherwise ""."""
@@ -109,6 +117,7 @@ class NetworkWatcher:
         registrar: AddressRegistrar,
         addresses: AddressTable,
         guard: GuardConnection,
+        on_bgp_change: Callable[[], None] = lambda: None,
     ) -> None:
         self._name, self._config = config.name, config
         self._replacement: Replacement | None = None
@@ -116,11 +125,29 @@ class NetworkWatcher:
         self._registrar = registrar
         self._spec_version: int | None = None
         self._targets = MonitoredNetworks(frozenset())
-        self.monitor = NetworkMonitor(addresses, self.targets, guard.set_network_faults)
+        self._guard = guard
+        self._on_bgp_change = on_bgp_change
+        self._interface_faults: tuple[InterfaceFault, ...] | None = None
+        self.monitor = NetworkMonitor(addresses, self.targets, self._on_interface_faults)
+        self.bgp = BgpMonitor(self._on_bgp_faults)
 
     async def run(self) -> None:
-        """Monitor the interfaces until cancelled."""
-        await self.monitor.run()
+        """Monitor the interfaces and the BGP daemon until cancelled."""
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self.bgp.run)
+            await self.monitor.run()
+
+    async def _on_interface_faults(self, faults: tuple[InterfaceFault, ...]) -> None:
+        self._interface_faults = faults
+        await self._send_faults()
+
+    async def _on_bgp_faults(self) -> None:
+        self._on_bgp_change()
+        await self._send_faults()
+
+    async def _send_faults(self) -> None:
+        if self._interface_faults is not None and self.bgp.faults is not None:
+            await self._guard.set_network_faults(self._interface_faults + self.bgp.faults)
 
     def targets(self) -> MonitoredNetworks | None:
         """Return the interfaces, addresses and peers to monitor.
@@ -134,6 +161,7 @@ class NetworkWatcher:
         if (self._spec_version, self._replacement) != (self._cache.spec_version, replacement):
             self._spec_version, self._replacement = self._cache.spec_version, replacement
             filtered = self._registrar.candidate_group_addresses()
+            self.bgp.set_versions(self._registrar.bgp_ip_versions())
             peers = {name: tuple(node.spec.addresses) for name, node in self._cache.nodes.items() if name != self._name}
             if replacement is not None:  # Probes of the lost machine would make the groups move to the new one.
                 peers[replacement.peer.name] = replacement.peer.addresses

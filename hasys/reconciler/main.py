@@ -228,8 +228,10 @@ class Agent:
             config.name, config.reboot, self.cache, records, (self._run_reboot, on_reboot_failure)
         )
         registrar = AddressRegistrar(self.cache, self.guard, config.name, self.addresses.unmanaged_assignment)
-        self.networks = NetworkWatcher(config, self.cache, registrar, self.addresses, self.guard)
-        preflight = Preflight(config.name, mounts, systemctl, registrar.find_local_address_conflict)
+        self.networks = NetworkWatcher(
+            config, self.cache, registrar, self.addresses, self.guard, lambda: self.readiness.recheck_all()
+        )
+        preflight = Preflight(config.name, mounts, systemctl, registrar.find_local_address_conflict, self.networks.bgp)
         self.readiness = StandbyReadiness(config.name, self.cache, preflight.check_group, self.monitors.send_metrics)
         collector = Collector(Machine(), (config.name, *config.me.addresses))
         self.fact_reporter = FactReporter(
@@ -345,6 +347,7 @@ class Agent:
                 get_dns_target=partial(find_dns_target, self.cache, config.name),
                 get_netbios_address=partial(find_netbios_address, self.cache, config.name),
                 get_pooler_environment=partial(build_pooler_environment, self.cache, config.name, databases),
+                bgp=self.networks.bgp,
             ).create,
             replicas=CompositeReplicaManager((databases, directories)),
             tasks=tasks,

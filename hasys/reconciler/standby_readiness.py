@@ -48,6 +48,7 @@ class StandbyReadiness:
         self._on_change = on_change
         self._spec_version = -1
         self._wakeup = anyio.Event()
+        self._is_full_check_requested = False
         self._results: dict[str, tuple[object, str]] = {}
         """Maps each group to the resource versions that were last checked, and to the problem that was found."""
 
@@ -55,6 +56,11 @@ class StandbyReadiness:
         """Schedule a check of whether this node could run its Standby groups, if any spec has changed."""
         if self._cache.synced and self._cache.spec_version != self._spec_version:
             self._wakeup.set()
+
+    def recheck_all(self) -> None:
+        """Schedule a check of all Standby groups, because the state of this machine has changed."""
+        self._is_full_check_requested = True
+        self._wakeup.set()
 
     async def run(self) -> None:
         """Run checks until cancelled."""
@@ -66,7 +72,8 @@ class StandbyReadiness:
                 await anyio.sleep(DEBOUNCE_SECONDS)
             self._wakeup, self._spec_version = anyio.Event(), self._cache.spec_version
             started_at = anyio.current_time()
-            problems = await self._check_groups(full=started_at >= due)
+            is_requested, self._is_full_check_requested = self._is_full_check_requested, False
+            problems = await self._check_groups(full=is_requested or started_at >= due)
             if started_at >= due:
                 due = started_at + max(FULL_CHECK_SECONDS, (anyio.current_time() - started_at) / MAX_TIME_FRACTION)
             if self._cache.synced and problems != self.problems:  # A relist triggers another check.

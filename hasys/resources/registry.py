@@ -9,6 +9,7 @@ from typing import Any
 
 from hasys.api.schema.kinds import Resource, kind_name
 from hasys.model.coded_messages import msg
+from hasys.monitors.bgp_monitor import BgpMonitor
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, CompositeCgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -118,6 +119,7 @@ class DriverFactory:
     """Return the virtual IP to which a NetBIOS name resolves on this node, or None if there is none."""
     get_pooler_environment: Callable[[pb.Pooler], PoolerEnvironment] = lambda pooler: PoolerEnvironment()
     """Return this node's view of a pooler's database and addresses."""
+    bgp: BgpMonitor | None = None
 
     def create(self, resource: Resource, context: DriverContext) -> Driver:
         """Return a new driver for ``resource``."""

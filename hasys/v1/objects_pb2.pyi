@@ -1782,12 +1782,15 @@ class VirtualIPSpec(_message.Message):
     NODES_FIELD_NUMBER: _builtins.int
     WAY_IN_FIELD_NUMBER: _builtins.int
     VIRTUAL_MAC_FIELD_NUMBER: _builtins.int
+    BGP_FIELD_NUMBER: _builtins.int
     address: _builtins.str
     on_start_failure: Global___OnFailure.ValueType
     way_in: Global___WayIn.ValueType
     """How clients reach the nodes of a farm. If absent, Relay."""
     virtual_mac: _builtins.str
     """A MAC address that moves with the IP address, for neighbors that ignore announcements. With auto, it is derived from the IP address. If absent, each node uses the MAC address of its interface."""
+    bgp: _builtins.bool
+    """Announce the address through the node's BIRD or FRR instead of by ARP. The address must be a /32 or /128, and is added to lo."""
     @_builtins.property
     def interface(self) -> Global___Interface:
         """If absent, each node uses the interface on which it has its own address in the same network. A change moves the address."""
@@ -1813,10 +1816,11 @@ class VirtualIPSpec(_message.Message):
         nodes: _abc.Iterable[_builtins.str] | None = ...,
         way_in: Global___WayIn.ValueType | None = ...,
         virtual_mac: _builtins.str = ...,
+        bgp: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "announce_interval", b"announce_interval", "interface", b"interface", "way_in", b"way_in"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "address", b"address", "after", b"after", "announce_interval", b"announce_interval", "interface", b"interface", "nodes", b"nodes", "on_start_failure", b"on_start_failure", "virtual_mac", b"virtual_mac", "way_in", b"way_in"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "address", b"address", "after", b"after", "announce_interval", b"announce_interval", "bgp", b"bgp", "interface", b"interface", "nodes", b"nodes", "on_start_failure", b"on_start_failure", "virtual_mac", b"virtual_mac", "way_in", b"way_in"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__way_in: _TypeAlias = _typing.Literal["way_in"]  # noqa: Y015
     _WhichOneofArgType__way_in: _TypeAlias = _typing.Literal["_way_in", b"_way_in"]  # noqa: Y015

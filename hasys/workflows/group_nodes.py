@@ -148,7 +148,7 @@ def add_node(objects: GroupObjects, node: str, like: str, interfaces: Interfaces
         spec = vip.spec
         if not applies_to_node(spec, like):
             continue
-        interface = _choose_interface(vip, node, interface_on(spec, like), interfaces)
+        interface = "lo" if spec.bgp else _choose_interface(vip, node, interface_on(spec, like), interfaces)
         if spec.interface.name not in ("", interface):
             spec.interface.per_node.update(dict.fromkeys(spec.nodes or node_names(objects.group), spec.interface.name))
             spec.interface.ClearField("name")

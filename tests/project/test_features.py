@@ -29,6 +29,7 @@ IDS = [
     "K1",
     "K2",
     "K3",
+    "K9",
 ]
 FEATURES = feature_rows()
 

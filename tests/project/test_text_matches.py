@@ -43,6 +43,7 @@ FOREIGN_TEXT = frozenset({
     "nowhere to listen|should not run as root",
     "cd .", "exit 0",
     "administrator command",
+    "Channel ipv([46])\\n\\s+State:\\s+UP",
     "diversion ", "installed ",
     "Error: ", "No such file or directory", "^\\s*chain in_(\\S+) \\{", "elements = {", "scope global",
     ' "(?:[^"\\\\]|\\\\.)*"?                                      # a', "Failed to", "No such resource", "Cancel ",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hasys.model.network_faults import bgp_interface
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -12,4 +13,13 @@ def applies_to_node(spec: pb.VirtualIPSpec, node: str) -> bool:
 
 def interface_on(spec: pb.VirtualIPSpec, node: str) -> str:
     """Return the address's interface on the node, or "" if the spec names none or the node never gets the address."""
-    return (spec.interface.per_node.get(node, "") or spec.interface.name) if applies_to_node(spec, node) else ""
+    if not applies_to_node(spec, node):
+        return ""
+    return "lo" if spec.bgp else spec.interface.per_node.get(node, "") or spec.interface.name
+
+
+def monitored_interface_on(spec: pb.VirtualIPSpec, node: str) -> str:
+    """Return the interface whose network faults keep clients from reaching the address on the node, or ""."""
+    if spec.bgp and applies_to_node(spec, node):
+        return bgp_interface(6 if ":" in spec.address else 4)
+    return interface_on(spec, node)

@@ -57,7 +57,7 @@ def _vips_without_interface(
     objects = list(objects)
     groups = {obj.group.metadata.name: obj.group for obj in objects if obj.HasField("group")}
     for obj in objects:
-        if not obj.HasField("virtual_ip") or obj.virtual_ip.spec.HasField("interface"):
+        if not obj.HasField("virtual_ip") or obj.virtual_ip.spec.HasField("interface") or obj.virtual_ip.spec.bgp:
             continue
         vip = obj.virtual_ip
         group = groups.get(vip.metadata.group) or machine.group(vip.metadata.group)

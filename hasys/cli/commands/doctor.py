@@ -21,6 +21,7 @@ from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.arbiter import check_arbiter
 from hasys.node.doctor.async_replica_free_space import check_batch_space
+from hasys.node.doctor.bgp import check_bgp
 from hasys.node.doctor.ca_key import check_ca_key
 from hasys.node.doctor.connectivity import check_connectivity
 from hasys.node.doctor.dns import check_dns_names
@@ -178,6 +179,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         if replicates and (owner_finding := check_file_owners(config)) is not None:
             yield owner_finding
         yield from check_dns_names(config)
+        yield from check_bgp(config)
         yield from check_batch_space(config)
         yield from _check_quarantine(config)
     yield from check_connectivity(config)

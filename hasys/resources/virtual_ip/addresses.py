@@ -23,7 +23,7 @@ from typing import TypeVar
 import anyio
 from anyio import to_thread
 
-from hasys.linux import netlink
+from hasys.linux import announced_routes, netlink
 from hasys.linux.netlink import InterfaceAddress, Link, RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
@@ -63,6 +63,7 @@ class _AddressWrite:
     assigned: AssignedAddress
     present: bool
     reset_connections: bool = False
+    bgp_metric: int = 0
     done: anyio.Event = field(default_factory=anyio.Event)
     error: Exception | None = None
 
@@ -158,15 +159,18 @@ class AddressTable:
 
     # ------------------------------------------------------------ writes
 
-    async def add(self, assigned: AssignedAddress) -> None:
-        """Add the address unless it is already present. Raise ``PermanentError`` or ``TemporaryError`` on failure."""
+    async def add(self, assigned: AssignedAddress, *, bgp_metric: int = 0) -> None:
+        """Add the address unless it is already present. Raise ``PermanentError`` or ``TemporaryError`` on failure.
+
+        With a ``bgp_metric``, also add the route that a BGP daemon exports. :meth:`remove` deletes that route.
+        """
         if assigned.interface not in self._links:
             raise TemporaryError(
                 msg(
                     "virtual_ip.interface_missing", "interface {interface} does not exist", interface=assigned.interface
                 )
             )
-        await self._submit_write_and_wait(_AddressWrite(assigned, present=True))
+        await self._submit_write_and_wait(_AddressWrite(assigned, present=True, bgp_metric=bgp_metric))
 
     async def remove(self, assigned: AssignedAddress, *, reset_connections: bool = False) -> None:
         """Remove the address if it is present. Raise ``PermanentError`` or ``TemporaryError`` on failure.
@@ -242,7 +246,9 @@ class AddressTable:
                 if assigned in self._managed:
                     repaired.add(index)
                 requests.append(
-                    netlink.add_address_request(index, assigned.address, assigned.prefix, deprecated=deprecated)
+                    netlink.add_address_request(
+                        index, assigned.address, assigned.prefix, deprecated=deprecated, metric=write.bgp_metric
+                    )
                 )
             else:
                 requests.append(netlink.delete_address_request(index, assigned.address, assigned.prefix))
@@ -250,7 +256,15 @@ class AddressTable:
         if to_reset := {write.assigned.address for write in batch if write.reset_connections}:
             with suppress(OSError):  # Not every kernel supports this.
                 tcp_reset.reset_connections(to_reset)
+        if on_lo := [
+            write.assigned.address for write in batch if not write.present and write.assigned.interface == "lo"
+        ]:
+            announced_routes.delete_routes(rtnetlink, on_lo)
         codes = rtnetlink.change([*netlink.promote_secondaries_requests(removed - {0}), *requests])[-len(batch) :]
+        for position, write in enumerate(batch):
+            if write.bgp_metric and not codes[position]:
+                route = announced_routes.add_route_request(write.assigned.address, write.bgp_metric)
+                [codes[position]] = rtnetlink.change([route])
         self._managed = (self._managed | {write.assigned for write in batch if write.present}) - {
             write.assigned for write in batch if not write.present
         }

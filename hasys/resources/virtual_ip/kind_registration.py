@@ -16,6 +16,7 @@ from hasys.resources.kind_registration import (
     PreprovisionedDriver,
 )
 from hasys.resources.noop_driver import NoopDriver
+from hasys.resources.virtual_ip.bgp_driver import BgpAddressDriver
 from hasys.resources.virtual_ip.driver import VirtualIPDriver
 from hasys.resources.virtual_ip.farm_driver import FarmInstanceIP
 from hasys.v1 import objects_pb2 as pb
@@ -30,6 +31,9 @@ def _create_driver(resource: pb.VirtualIP, context: DriverContext, factory: Driv
     conflict, farm = functools.partial(factory.address_conflict, resource), factory.get_farm(context.instance.group)
     if farm is not None and is_instance(context.instance.group):
         return FarmInstanceIP(context, resource.spec, factory.addresses, farm, conflict)
+    if resource.spec.bgp:
+        assert factory.bgp is not None
+        return BgpAddressDriver(context, resource.spec, factory.addresses, factory.bgp, conflict)
     send, relay, first_start = factory.announcer.send, farm is not None, not resource.status.node
     return VirtualIPDriver(
         context,
@@ -48,6 +52,8 @@ async def _preflight_address(resource: pb.VirtualIP, context: PreflightContext) 
     host = context.host
     if not applies_to_node(resource.spec, host.node):
         return ""
+    if resource.spec.bgp and host.bgp is not None:
+        return host.conflict(resource) or await host.bgp.find_session_problem(spec_defaults.address_of(resource.spec))
     interface = interface_on(resource.spec, host.node)
     return host.conflict(resource) if interface else spec_defaults.no_interface_message(host.node)
 

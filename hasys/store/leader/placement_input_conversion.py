@@ -10,7 +10,7 @@ from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
-from hasys.api.schema.virtual_ip_interfaces import interface_on as interface_on
+from hasys.api.schema.virtual_ip_interfaces import monitored_interface_on
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
@@ -186,7 +186,7 @@ def interfaces_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> dict[str
     """Return, for each node, the interfaces that the group's addresses use there."""
     addresses = [obj.virtual_ip.spec for obj in members.values() if obj.WhichOneof("kind") == "virtual_ip"]
     return {
-        node.name: frozenset(filter(None, (interface_on(ip, node.name) for ip in addresses)))
+        node.name: frozenset(filter(None, (monitored_interface_on(ip, node.name) for ip in addresses)))
         for node in group.spec.nodes
     }
 

@@ -25,6 +25,7 @@ interface FieldsProps {
 /** The fields that few users need. They are under Advanced even if they have no default value. */
 const RARELY_USED = new Set([
   'after',
+  'bgp',
   'bothMayWrite',
   'checkInterval',
   'encoding',

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 def _check_against_state(ref: Ref, vip: pb.VirtualIP, state: PendingState) -> Iterator[Problem]:
     if (group := state.group(ref.group)) is not None:
         yield from check_nodes_against_group(vip.spec, group)
-        yield from _check_interfaces(vip.spec, group, state)
+        yield from check_bgp(vip.spec, group) if vip.spec.bgp else _check_interfaces(vip.spec, group, state)
         yield from _check_address_unused(ref, strip_prefix_length(vip.spec.address), state)
         yield from _check_virtual_mac(ref, vip.spec, group, state)
 
@@ -46,6 +46,26 @@ def check_nodes_against_group(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterat
             "spec.nodes",
             msg("validation.farm_address_nodes", "every node of a farm has the address: remove this field"),
         )
+
+
+def check_bgp(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterator[Problem]:
+    """Yield the problems of an address that is to be announced by BGP."""
+    address = ipaddress.ip_interface(spec.address)
+    if address.network.num_addresses > 1:
+        host_route = f"{address.ip}/{address.max_prefixlen}"
+        yield (
+            "spec.address",
+            msg("validation.bgp_prefix", "BGP announces a host route: use {address}", address=host_route),
+        )
+    if address.ip.is_link_local:
+        yield (
+            "spec.address",
+            msg("validation.bgp_link_local", "a link-local address cannot be routed: use another address"),
+        )
+    if spec.HasField("interface") and spec.interface.name != "lo":
+        yield "spec.interface", msg("validation.bgp_interface", "a BGP address is always on lo: remove this field")
+    if group.spec.mode == pb.GroupSpec.Farm:
+        yield "spec.bgp", msg("validation.bgp_farm", "a farm cannot announce its address by BGP: remove this field")
 
 
 def _check_interfaces(spec: pb.VirtualIPSpec, group: pb.Group, state: PendingState) -> Iterator[Problem]:
@@ -142,12 +162,16 @@ def _feature_level(vip: pb.VirtualIP) -> tuple[str, int] | None:
     """Return the feature of ``vip`` that needs the highest cluster level, with that level."""
     if vip.spec.virtual_mac:
         return msg("feature.virtual_mac", "a virtual MAC address"), cluster_level.FAILOVER_OPTIONS
+    if vip.spec.bgp:
+        return msg("feature.virtual_ip_bgp", "announcing a VirtualIP by BGP"), cluster_level.FAILOVER_OPTIONS
     if vip.spec.nodes:
         return msg("feature.virtual_ip_nodes", "limiting a VirtualIP to some nodes"), cluster_level.SITE_TAKEOVER
     return None
 
 
 def _format_interface(vip: pb.VirtualIP) -> str:
+    if vip.spec.bgp:
+        return "lo"
     per_node = vip.spec.interface.per_node
     return ",".join(f"{node}:{per_node[node]}" for node in sorted(per_node)) or vip.spec.interface.name
 

@@ -1,0 +1,129 @@
+"""Driver for a VirtualIP that the machine's own BGP daemon announces.
+
+The address is on ``lo`` and has a host route in a separate table (:mod:`hasys.linux.announced_routes`). FRR exports the
+address, because it prefers a connected route to any other. BIRD exports the route, because it does not read the metric
+of an address. Both carry the same metric, which becomes the MED. Whoever removes the address also deletes the route, so
+the guard withdraws the announcement at the end of the lease without the agent.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Callable
+
+import anyio
+
+from hasys.model.coded_messages import msg
+from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.monitors.bgp_monitor import BgpMonitor
+from hasys.resources.driver import AddressTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
+from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
+from hasys.resources.virtual_ip.driver import RETRY_SECONDS
+from hasys.v1 import objects_pb2
+
+MAX_METRIC = 4_000_000_000
+EPOCHS_PER_RECOVERY = 10_000_000
+"""The range of metrics for the epochs between two restores or site takeovers."""
+
+
+def metric_of(epoch: int) -> int:
+    """Return a 32-bit metric that falls as the epoch rises, so that routers prefer the route of the latest holder."""
+    recoveries, moves = divmod(epoch, RECOVERY_JUMP)
+    return MAX_METRIC - (recoveries * EPOCHS_PER_RECOVERY + moves) % MAX_METRIC
+
+
+class BgpAddressDriver(Driver):
+    """The driver of a VirtualIP resource with ``bgp: true``.
+
+    It prepares nothing before the permit, because the daemon announces the address as soon as it is added.
+    """
+
+    def __init__(
+        self,
+        context: DriverContext,
+        spec: objects_pb2.VirtualIPSpec,
+        addresses: AddressTable,
+        monitor: BgpMonitor,
+        conflict: Callable[[], str] = lambda: "",
+    ) -> None:
+        """Create the driver. ``conflict`` returns why hasys must neither add nor remove the address, or ""."""
+        super().__init__(context)
+        parsed = ipaddress.ip_interface(spec.address)
+        self.desired = AssignedAddress("lo", str(parsed.ip), parsed.network.prefixlen)
+        self._addresses = addresses
+        self._monitor = monitor
+        self._conflict = conflict
+        self._is_route_in_doubt = True
+        self._wait_scope = anyio.CancelScope()
+
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        return () if self._conflict() else (AddressTarget(self.desired.interface, self.desired.address),)
+
+    async def adopt(self) -> bool:
+        return not self._conflict() and self.desired in self._assignments()
+
+    def can_take_over(self, previous: Driver) -> bool:
+        return isinstance(previous, BgpAddressDriver) and previous.desired == self.desired
+
+    async def run(self) -> None:
+        if conflict := self._conflict():
+            self.set_state(State.FAILED, conflict)
+            return
+        if self.condition.state is not State.RUNNING:
+            self.set_state(State.STARTING)
+        with self._monitor.watch(self.desired.address, self._on_export_problem):
+            while True:
+                revision = self._addresses.revision
+                with anyio.move_on_after(await self._reconcile()) as self._wait_scope:
+                    await self._addresses.wait_for_change(revision, self.desired.address)
+
+    async def stop(self, *, force: bool) -> None:
+        # The route can exist without the address, if the address was deleted by hand.
+        for assigned in () if self._conflict() else sorted({self.desired, *self._assignments()}):
+            await self._addresses.remove(assigned, reset_connections=not force)
+
+    def _assignments(self) -> tuple[AssignedAddress, ...]:
+        return self._addresses.assignments(self.desired.address)
+
+    def _on_export_problem(self) -> None:
+        self._is_route_in_doubt = True  # Network managers delete routes that they do not know.
+        self._wait_scope.cancel()
+
+    async def _reconcile(self) -> float | None:
+        """Repair the address and its route. Return the seconds until the next pass, or None to wait for a change."""
+        try:
+            while self._is_route_in_doubt or self._assignments() != (self.desired,):
+                await self.context.wait_for_permit()
+                self._is_route_in_doubt = False
+                await self._ensure_address()
+        except TemporaryError as e:
+            self._is_route_in_doubt = True
+            self.set_state(State.STARTING, str(e))
+            return RETRY_SECONDS
+        problem = self._monitor.export_problem(self.desired.address)
+        self.set_state(State.RUNNING, problem, degraded=bool(problem))
+        return None
+
+    async def _ensure_address(self) -> None:
+        """Add the address and its route, and remove the address from every other interface."""
+        was_lost = self.condition.state is State.RUNNING and self.desired not in self._assignments()
+        for assigned in self._assignments():
+            if assigned != self.desired:
+                await self._addresses.remove(assigned)
+                message = msg(
+                    "virtual_ip.foreign_address",
+                    "{address}/{prefix} was assigned to {interface}",
+                    address=assigned.address,
+                    prefix=assigned.prefix,
+                    interface=assigned.interface,
+                )
+                self.context.record_event("ForeignAddressRemoved", message)
+        await self._addresses.add(self.desired, bgp_metric=metric_of(self.context.instance.epoch))
+        if was_lost:
+            message = msg(
+                "virtual_ip.address_was_missing",
+                "{address} was missing from {interface}",
+                address=self.desired.address,
+                interface=self.desired.interface,
+            )
+            self.context.record_event("DriftRepaired", message)
