@@ -20,6 +20,7 @@ from hasys.v1 import objects_pb2 as pb
         (pb.VirtualIPSpec(address="fe80::1/128"), ["spec.address"]),
         (pb.VirtualIPSpec(address="192.0.2.1/32", interface=pb.Interface(name="eth0")), ["spec.interface"]),
         (pb.VirtualIPSpec(address="192.0.2.1/32", interface=pb.Interface(per_node={"n1": "eth0"})), ["spec.interface"]),
+        (pb.VirtualIPSpec(address="192.0.2.1/32", virtual_mac="auto"), ["spec.virtualMAC"]),
     ],
 )
 def test_only_routable_host_addresses_on_lo_are_accepted(spec: pb.VirtualIPSpec, fields: list[str]) -> None:

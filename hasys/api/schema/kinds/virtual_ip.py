@@ -64,6 +64,11 @@ def check_bgp(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterator[Problem]:
         )
     if spec.HasField("interface") and spec.interface.name != "lo":
         yield "spec.interface", msg("validation.bgp_interface", "a BGP address is always on lo: remove this field")
+    if spec.virtual_mac:
+        yield (
+            "spec.virtualMAC",
+            msg("validation.bgp_virtual_mac", "a BGP address has no MAC address: remove this field"),
+        )
     if group.spec.mode == pb.GroupSpec.Farm:
         yield "spec.bgp", msg("validation.bgp_farm", "a farm cannot announce its address by BGP: remove this field")
 
