@@ -71,6 +71,7 @@ nav:
           - guides/two-nodes-changes.md
           - guides/two-nodes-replace.md
           - guides/failure-detection.md
+          - guides/switchover-clients.md
           - guides/fencing.md
           - guides/networks.md
           - guides/bgp.md
@@ -253,6 +254,7 @@ nav:
           - development/decisions/0053-tasks.md
           - development/decisions/0054-second-factor-and-confirmation.md
           - development/decisions/0055-protected-web-manager.md
+          - development/decisions/0057-connections-wait-during-a-move.md
           - development/decisions/0058-virtual-mac.md
           - development/decisions/0059-bgp-addresses.md
   - 한국어:

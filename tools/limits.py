@@ -6,11 +6,18 @@ from hasys.api.server import agent_reports
 from hasys.monitors import interface_health, monitor_state_machine, network_monitor, threads
 from hasys.node import file_triggered_operation_runner, supervisor
 from hasys.placement import backoff, group_redundancy_check, role_table_outcomes, switchover_stop_supervisor
-from hasys.reconciler import delegated_operations, hasys_process_restarter, monitor_manager, node_boot_hook
+from hasys.reconciler import (
+    connection_holds,
+    delegated_operations,
+    hasys_process_restarter,
+    monitor_manager,
+    node_boot_hook,
+)
 from hasys.resources import fence_agent
 from hasys.resources.application import output_files, service_restart_supervisor
 from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip import driver as virtual_ip
+from hasys.resources.virtual_ip.busy_connections import Activity
 from hasys.resources.volume import shared_disk
 
 
@@ -67,6 +74,18 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
             format_seconds(*announce.BURST_OFFSETS_SECONDS),
         ),
         ("Interval of later announcements", "`announceInterval`"),
+        (
+            "Time for which a stop waits for short requests",
+            format_seconds(connection_holds.DRAIN_SECONDS[Activity.IN_FLIGHT]),
+        ),
+        (
+            "Time for which a stop waits for the accept queues",
+            format_seconds(connection_holds.DRAIN_SECONDS[Activity.UNACCEPTED]),
+        ),
+        (
+            "Time after a group's start in which connections still wait",
+            format_seconds(connection_holds.LISTEN_GRACE_SECONDS),
+        ),
         ("Time after which a missing interface is considered lost", format_seconds(virtual_ip.LINK_GRACE_SECONDS)),
         (
             "Minimum interval of announcements that defend the address against another machine",

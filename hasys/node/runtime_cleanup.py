@@ -17,6 +17,7 @@ from hasys.guard.address_filter_ruleset import table_name
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.state_file import StateFile, StateFileCorrupt
 from hasys.linux import cgroup
+from hasys.resources.virtual_ip.hold_filter import hold_table_name
 from hasys.util.role_lock import RoleLock
 
 _REPLICAS_CGROUP = "copies"
@@ -44,9 +45,9 @@ def clean_up(config: NodeConfig) -> bool:
         _kill_workers(node_cgroup)
     uninstall_cleanup.unmount_all(config.run_dir)
     if config.me.runs_groups:
-        table = table_name(config.instance)
-        with suppress(NftUnavailable, NftError):  # The table was never created.
-            Nft().run(f"delete table netdev {table}")
+        for table in (f"netdev {table_name(config.instance)}", f"inet {hold_table_name(config.instance)}"):
+            with suppress(NftUnavailable, NftError):  # The table was never created.
+                Nft().run(f"delete table {table}")
     if node_cgroup:
         cgroup.remove(node_cgroup)
         if cgroup.is_populated(node_cgroup):  # A PostgreSQL standby needs its files in the run directory.

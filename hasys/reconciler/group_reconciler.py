@@ -24,6 +24,7 @@ from hasys.model.farm_names import is_instance
 from hasys.model.log_format import set_log_context
 from hasys.placement import start_order
 from hasys.placement.start_order import Step
+from hasys.reconciler.connection_holds import GroupConnectionHold
 from hasys.reconciler.desired_role import DesiredRole, DesiredState, compute_desired_state
 from hasys.reconciler.farm_readiness_reporter import FarmReadiness
 from hasys.reconciler.fence_plan_builder import (
@@ -118,6 +119,7 @@ class GroupReconciler:
         """Whether this agent has acted on the group at least once, and so knows which resources run here."""
         self._retry_at: float | None = None
         self._write_back = self._create_disk_flush()
+        self._connection_hold = self._create_connection_hold()
         self.serving_epoch = 0
         """The epoch under which all resources came up here, or 0 if they have not."""
         self.monitor_suspension = Supervision.NORMAL
@@ -259,6 +261,9 @@ class GroupReconciler:
         self._context.replicas.reconcile_active(self.name)
         if self._sent_plan is None:
             await self._remove_orphans()
+        await self._connection_hold.hold_for_start(
+            self._runners.values(), should_run=desired.should_run, permitted=self._was_permitted
+        )
         await self._send_fence_plan(desired)
         await self._farm_readiness.withdraw_addresses_if_failed(
             self._runners.values(), retrying=desired.attempt != self._attempt
@@ -283,6 +288,7 @@ class GroupReconciler:
         self._is_restarting = False
         self._epoch, self._attempt, self._was_permitted, self._sent_plan = desired.epoch, desired.attempt, False, None
         self._write_back = self._create_disk_flush()
+        self._connection_hold = self._create_connection_hold()
         self._started_at = anyio.current_time()
         set_log_context(self.name, self._epoch)
 
@@ -495,10 +501,13 @@ class GroupReconciler:
             runner.driver for runner in self._runners.values() if runner.is_present
         ):
             return None
+        if not desired.force and not self._connection_hold.poll_drained(self._runners.values()):
+            return None
         self._stop_next_resources(force=desired.force)
         if any(runner.is_present for runner in self._runners.values()):
             self._reporter.report_stopping_resources(self._epoch, self._runners)
             return None
+        self._connection_hold.release()
         blocker = await self._releaser.release(desired.epoch)
         self._reporter.report_stopping_resources(self._epoch, self._runners, blocker)
         if blocker:
@@ -514,6 +523,7 @@ class GroupReconciler:
         await self._farm_readiness.mark_not_ready()
         if not self._continue_stopping_resources(force=True):
             return None
+        self._connection_hold.release()
         last_epoch, self._epoch = self._epoch, 0
         self._runners.clear()
         guard = self._context.guard
@@ -556,6 +566,10 @@ class GroupReconciler:
 
     def _create_disk_flush(self) -> PreStopDiskFlush:
         return PreStopDiskFlush(self._context.tasks, lambda: self._context.wake(self.name))
+
+    def _create_connection_hold(self) -> GroupConnectionHold:
+        context = self._context
+        return GroupConnectionHold(self.name, context.connection_holds, context.tasks, lambda: context.wake(self.name))
 
     def _create_runner(self, resource: Resource) -> ResourceRunner:
         return ResourceRunner(resource, self._create_driver(resource), self._context.tasks)

@@ -35,6 +35,7 @@ from hasys.monitors.load_balancer_checks import BackendCheckFactory
 from hasys.reconciler import node_boot_hook, persistent_object_cache
 from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.batched_report_sender import Reporter
+from hasys.reconciler.connection_holds import ConnectionHolds
 from hasys.reconciler.delegated_operations import CommandExecutor
 from hasys.reconciler.dns_targets import find_dns_target, find_netbios_address
 from hasys.reconciler.drill_scheduler import DrillScheduler
@@ -85,6 +86,8 @@ from hasys.resources.registry import DriverFactory
 from hasys.resources.systemd_unit.systemctl import Systemctl, node_unit_name
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.virtual_ip.announce import Announcer
+from hasys.resources.virtual_ip.busy_connections import read_activity
+from hasys.resources.virtual_ip.hold_filter import HoldFilter, hold_table_name
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.mounts import MountManager
 from hasys.util import group_state_files
@@ -307,6 +310,7 @@ class Agent:
             PackageUpgrade(config, log.warning).end,
             databases.is_switching_version,
         )
+        self._connection_holds = ConnectionHolds(HoldFilter(hold_table_name(config.instance)).apply, read_activity)
         self._context = NodeContext(
             node=config.name,
             cache=self.cache,
@@ -314,6 +318,7 @@ class Agent:
             registrar=registrar,
             reporter=self.reporter,
             get_supervision=self._supervision.get,
+            connection_holds=self._connection_holds,
             has_leader=lambda: self.guard.leader_uptime() > 0,
             record_state=partial(group_state_files.write, config.run_dir),
             cleaner=OrphanCleaner(
@@ -399,6 +404,7 @@ class Agent:
         await self.addresses.refresh_with_retry()
         components = {
             "addresstable": self.addresses.run,
+            "connectionholds": self._connection_holds.run,
             "workqueue": self.queue.run,
             "guardconnection": self.guard.run,
             "reporter": self.reporter.run,

@@ -10,6 +10,7 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.kinds import Resource
 from hasys.reconciler.address_filter_registration import AddressRegistrar
 from hasys.reconciler.batched_report_sender import Reporter
+from hasys.reconciler.connection_holds import ConnectionHolds
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.interfaces import ReplicaManager
@@ -36,6 +37,7 @@ class NodeContext:
     on_group_start: Callable[[str], None] = lambda group: None
     """Called when a group begins to start on this node."""
     get_supervision: Callable[[str], Supervision] = lambda group: Supervision.NORMAL
+    connection_holds: ConnectionHolds | None = None
     has_leader: Callable[[], bool] = lambda: True
     record_state: Callable[[str, GroupState], bool] = lambda group, state: True
     """Records a group's state for ``hasys status`` to read without quorum. See :mod:`hasys.util.group_state_files`."""

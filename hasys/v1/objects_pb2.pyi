@@ -1781,6 +1781,7 @@ class VirtualIPSpec(_message.Message):
     ANNOUNCE_INTERVAL_FIELD_NUMBER: _builtins.int
     NODES_FIELD_NUMBER: _builtins.int
     WAY_IN_FIELD_NUMBER: _builtins.int
+    CONNECTION_HOLD_FIELD_NUMBER: _builtins.int
     VIRTUAL_MAC_FIELD_NUMBER: _builtins.int
     BGP_FIELD_NUMBER: _builtins.int
     address: _builtins.str
@@ -1805,6 +1806,10 @@ class VirtualIPSpec(_message.Message):
     def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that get the address, if the nodes are in different networks. If empty, all nodes of the group."""
 
+    @_builtins.property
+    def connection_hold(self) -> _duration_pb2.Duration:
+        """The longest time for which a node makes new TCP connections wait, instead of refusing them, while the group stops or starts. If absent, 60s. 0s turns this off."""
+
     def __init__(
         self,
         *,
@@ -1815,12 +1820,13 @@ class VirtualIPSpec(_message.Message):
         announce_interval: _duration_pb2.Duration | None = ...,
         nodes: _abc.Iterable[_builtins.str] | None = ...,
         way_in: Global___WayIn.ValueType | None = ...,
+        connection_hold: _duration_pb2.Duration | None = ...,
         virtual_mac: _builtins.str = ...,
         bgp: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "announce_interval", b"announce_interval", "interface", b"interface", "way_in", b"way_in"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "announce_interval", b"announce_interval", "connection_hold", b"connection_hold", "interface", b"interface", "way_in", b"way_in"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "address", b"address", "after", b"after", "announce_interval", b"announce_interval", "bgp", b"bgp", "interface", b"interface", "nodes", b"nodes", "on_start_failure", b"on_start_failure", "virtual_mac", b"virtual_mac", "way_in", b"way_in"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "address", b"address", "after", b"after", "announce_interval", b"announce_interval", "bgp", b"bgp", "connection_hold", b"connection_hold", "interface", b"interface", "nodes", b"nodes", "on_start_failure", b"on_start_failure", "virtual_mac", b"virtual_mac", "way_in", b"way_in"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__way_in: _TypeAlias = _typing.Literal["way_in"]  # noqa: Y015
     _WhichOneofArgType__way_in: _TypeAlias = _typing.Literal["_way_in", b"_way_in"]  # noqa: Y015

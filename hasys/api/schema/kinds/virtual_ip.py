@@ -165,6 +165,8 @@ def _is_same_address(address: str, other: str) -> bool:
 
 def _feature_level(vip: pb.VirtualIP) -> tuple[str, int] | None:
     """Return the feature of ``vip`` that needs the highest cluster level, with that level."""
+    if vip.spec.HasField("connection_hold"):
+        return msg("feature.connection_hold", "the connectionHold of a VirtualIP"), cluster_level.FAILOVER_OPTIONS
     if vip.spec.virtual_mac:
         return msg("feature.virtual_mac", "a virtual MAC address"), cluster_level.FAILOVER_OPTIONS
     if vip.spec.bgp:
@@ -190,7 +192,7 @@ KIND = ResourceKind[pb.VirtualIP](
     feature_level=_feature_level,
     check_in_state=_check_against_state,
     claims=lambda vip: {"address": strip_prefix_length(vip.spec.address)},
-    editable=("address", "interface", "announceInterval", "wayIn"),
+    editable=("address", "interface", "announceInterval", "connectionHold", "wayIn"),
     outlives_lease=False,  # The kernel blocks the address in time.
     columns=(Column("ADDRESS", lambda vip: vip.spec.address), Column("INTERFACE", _format_interface)),
 )
