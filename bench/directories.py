@@ -53,19 +53,23 @@ def sequential_write_rate(directory: str, size: int, total: int, synced: bool = 
         os.write(fd, data)
     if synced:
         os.fsync(fd)
-    elapsed = time.perf_counter() - start
-    os.close(fd)
-    return total / elapsed
+    os.close(fd)  # FUSE empties its write-back cache here
+    return total / (time.perf_counter() - start)
 
 
-def scattered_write_rate(directory: str, count: int) -> float:
-    """Write 4 KiB blocks at scattered offsets of an existing file and return the writes per second."""
+def scattered_write_rate(directory: str, count: int, synced: bool = False) -> float:
+    """Write 4 KiB blocks at scattered offsets of an existing file and return the writes per second.
+
+    With ``synced``, the time includes one fsync at the end. Otherwise the data may still be in a cache.
+    """
     data, blocks = os.urandom(4096), 4096
     fd = os.open(f"{directory}/small", os.O_CREAT | os.O_WRONLY)
     os.truncate(fd, blocks * 4096)
     start = time.perf_counter()
     for number in range(count):
         os.pwrite(fd, data, number * 1543 % blocks * 4096)
+    if synced:
+        os.fsync(fd)
     elapsed = time.perf_counter() - start
     os.close(fd)
     return count / elapsed

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -20,9 +21,10 @@ def transaction_rate(directory: str, clients: int, seconds: int) -> float:
         data.mkdir()
         subprocess.run(["chown", _USER, data], check=True)
         _run("initdb", "--no-sync", "-A", "trust", "-D", str(data))
-    _run("pg_ctl", "-w", "-D", str(data), "-l", f"{data}/log", "-o", "-c listen_addresses= -k /tmp", "start")
+    sockets = f"@hasys-bench-{os.getpid()}"  # in the abstract namespace, so that no other server is in the way
+    _run("pg_ctl", "-w", "-D", str(data), "-l", f"{data}/log", "-o", f"-c listen_addresses= -k {sockets}", "start")
     try:
-        connection_args = ("-h", "/tmp", "postgres")
+        connection_args = ("-h", sockets, "postgres")
         if not (data / "filled").exists():
             _run("pgbench", "-i", "-q", "-s", "10", *connection_args)
             (data / "filled").touch()
