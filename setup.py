@@ -46,7 +46,7 @@ setup(
         Extension(
             "hasys.directories.native._native",
             sorted(glob("hasys/directories/native/*.c")),
-            depends=["hasys/directories/native/fastpath.h"],
+            depends=sorted(glob("hasys/directories/native/*.h")),
             extra_compile_args=["-pthread", "-g0"],
             extra_link_args=["-pthread"],
             py_limited_api=True,

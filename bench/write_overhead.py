@@ -34,7 +34,7 @@ from hasys.directories.fuse import mount
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.fuse.protocol import (
-    NEGATIVE_ENTRY, OPEN_OUT, ROOT_NODE, WRITE_IN, WRITE_OUT, Op, encode_attr_reply, encode_entry_reply
+    NEGATIVE_ENTRY, ROOT_NODE, WRITE_IN, WRITE_OUT, Op, encode_attr_reply, encode_entry_reply
 )
 path, loop = sys.argv[1], EventLoop()
 directory, file = os.stat(path), os.stat(sys.argv[2])
@@ -46,7 +46,7 @@ kernel.handlers = {
     ),
     Op.LOOKUP: lambda unique, *_: kernel.reply(unique, NEGATIVE_ENTRY),
     Op.UNLINK: lambda unique, *_: kernel.reply(unique),
-    Op.CREATE: lambda unique, *_: kernel.reply(unique, encode_entry_reply(2, file) + OPEN_OUT.pack(0, 0, 0)),
+    Op.MKNOD: lambda unique, *_: kernel.reply(unique, encode_entry_reply(2, file)),
     Op.WRITE: lambda unique, node, body, *_: kernel.reply(unique, size(body)),
 }
 loop.watch(kernel.fd, kernel.ready)

@@ -15,15 +15,12 @@ from hasys.directories.fs.shared_fuse_handler_state import ChangeResult, Request
 from hasys.directories.fs.tree import ABSENT_XATTR_BITS, DIRECTORY, ID_XATTR, RESERVED_NAMES, Node
 from hasys.directories.fuse.connection import Handler
 from hasys.directories.fuse.protocol import (
-    CREATE_IN,
     DIRENT,
     ENTRY,
     FORGET_ONE,
-    KEEP_CACHE,
     MKDIR_IN,
     MKNOD_IN,
     NEGATIVE_ENTRY,
-    OPEN_OUT,
     READ_IN,
     UINT64,
     Op,
@@ -55,7 +52,6 @@ class NamespaceHandlers:
             Op.MKNOD: self.make_node,
             Op.MKDIR: self.make_directory,
             Op.SYMLINK: self.make_symlink,
-            Op.CREATE: self.create,
             Op.LINK: self.link,
             Op.UNLINK: self.remove,
             Op.RMDIR: self.remove,
@@ -174,7 +170,10 @@ class NamespaceHandlers:
     # ---- creation
 
     def make_node(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
-        """Handle MKNOD: create a regular file, a named pipe, a socket or a device."""
+        """Handle MKNOD: create a regular file, a named pipe, a socket or a device.
+
+        The kernel also uses it for ``O_CREAT``, because CREATE has no handler. CREATE would cost a RELEASE per file.
+        """
         mode, device, umask, _ = MKNOD_IN.unpack_from(body)
         self._create_object(unique, node_id, bytes(body[MKNOD_IN.size : -1]), mode, umask, (uid, gid), device)
 
@@ -188,15 +187,6 @@ class NamespaceHandlers:
         name, target, _ = bytes(body).split(b"\0", 2)
         self._create_object(unique, node_id, name, modes.S_IFLNK | 0o777, 0, (uid, gid), target=target)
 
-    def create(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
-        """Handle CREATE: create a file and open it."""
-        _, mode, umask, _ = CREATE_IN.unpack_from(body)
-        name = bytes(body[CREATE_IN.size : -1])
-        open_reply = OPEN_OUT.pack(0, KEEP_CACHE, 0)
-        self._create_object(
-            unique, node_id, name, mode & 0o7777 | modes.S_IFREG, umask, (uid, gid), reply_suffix=open_reply
-        )
-
     def _create_object(
         self,
         unique: int,
@@ -207,7 +197,6 @@ class NamespaceHandlers:
         owner: tuple[int, int],
         device: int = 0,
         target: bytes = b"",
-        reply_suffix: bytes = b"",
     ) -> None:
         """Create an object of any type with the caller's identity, give it an ID, and replicate it."""
         parent = self._context.node(node_id)
@@ -243,7 +232,7 @@ class NamespaceHandlers:
                 target,
                 xattrs,
             )
-            return self._entry_changes(change, parent, node), self._context.entry_reply(node, stat) + reply_suffix
+            return self._entry_changes(change, parent, node), self._context.entry_reply(node, stat)
 
         self._context.log_apply_and_replicate(unique, replicator, (TouchedDirectory(parent_id),), apply)
         self._cache_limiter.check()

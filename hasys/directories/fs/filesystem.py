@@ -56,8 +56,9 @@ class FuseFileSystem:
         self.connection.on_initialized = partial(increase_read_ahead, path)
         inode_numbers = StableInodeNumbers(disk.tree, loop) if stable_inodes else LocalInodeNumbers(disk.tree)
         context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers)
+        cache_limiter = CacheLimiter(context, loop)
         for group in (
-            NamespaceHandlers(context, CacheLimiter(context, loop)),
+            NamespaceHandlers(context, cache_limiter),
             RenameHandlers(context),
             AttributeHandlers(context),
             FileHandlers(context, loop),
@@ -75,6 +76,8 @@ class FuseFileSystem:
                 replicator.stream,
                 replicator.pending,
                 syncs,
+                None if stable_inodes else disk.tree,
+                cache_limiter.check,
             ).ready
         loop.watch(self.connection.fd, ready)
 

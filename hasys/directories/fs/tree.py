@@ -37,7 +37,7 @@ _READ_ONLY_ERRNOS = {errno.EROFS, errno.EPERM, errno.EACCES, errno.ETXTBSY}
 class Node:
     """A file or directory in a replicated directory that the kernel or another replica may refer to.
 
-    The native fast path reads ``file`` (the open descriptor), ``id``, ``inner``, ``kind`` and ``name`` by name.
+    The native fast path accesses the attributes by name. ``file`` is the open descriptor.
     """
 
     __slots__ = ("absent_xattrs", "file", "id", "inner", "inode", "kind", "lookups", "name", "parent", "refs")
@@ -65,7 +65,10 @@ class Node:
 
 
 class Tree:
-    """The nodes of one replicated directory. All calls must come from one thread."""
+    """The nodes of one replicated directory. All calls must come from one thread.
+
+    The native fast path accesses the public attributes and methods by name.
+    """
 
     def __init__(self, directory: int, exclude: Iterable[bytes] = (), id: ObjectId = ROOT) -> None:
         """Create a tree from an open directory.
@@ -243,6 +246,19 @@ class Tree:
             self.drop_if_unused(directory)
 
     # ---- name changes
+
+    def add_created(self, parent: Node, name: bytes, inode: int, kind: int, id: ObjectId, fd: int) -> Node | None:
+        """Add an object that the native fast path has created in a directory without exclusions, and take over ``fd``.
+
+        Return None if the inode number still belongs to another node, which only :meth:`lookup` can resolve.
+        """
+        if inode in self.nodes:
+            return None
+        node = self.nodes[inode] = self.ids[id] = Node(inode, kind, parent, name, None)
+        node.id, node.file = id, fd
+        self._opened[node] = None
+        parent.refs += 1
+        return node
 
     def add_name(self, node: Node, parent: Node, name: bytes) -> None:
         """Record an additional name of a node."""

@@ -121,8 +121,6 @@ WRITE_CACHE = 1 << 0
 WRITE_KILL_SUIDGID = 1 << 2
 SETXATTR_ACL_KILL_SGID = 1 << 0
 FSYNC_DATA_ONLY = 1 << 0
-KEEP_CACHE = 1 << 1
-"""FOPEN_KEEP_CACHE. FOPEN_DIRECT_IO would double the write speed, but a concurrent reader could see stale pages."""
 NOTIFY_INVAL_INODE, NOTIFY_INVAL_ENTRY = 2, 3
 
 IN_HEADER = Struct("=IIQQIIIHH")
@@ -143,8 +141,6 @@ INIT_OUT = Struct("=IIIIHHIIHHI7I")
 SETATTR_IN = Struct("=IIQQQQQQIIIIIIII")
 MKNOD_IN = Struct("=IIII")
 MKDIR_IN = Struct("=II")
-CREATE_IN = Struct("=IIII")
-OPEN_OUT = Struct("=QII")
 RENAME2_IN = Struct("=QII")
 UINT64 = Struct("=Q")
 READ_IN = Struct("=QQIIQII")

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from types import ModuleType
 from typing import Any, TypeAlias
 
-from hasys.directories.fs.tree import Node
+from hasys.directories.fs.tree import Node, Tree
 from hasys.directories.fuse.async_fsync import AsyncFsync
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.protocol.change_stream import ChangeStream
@@ -20,7 +20,7 @@ from hasys.directories.protocol.storage_interfaces import DirEntry
 from hasys.directories.worker.peer_connections import TlsLink
 from hasys.directories.worker.tls_socket import TlsSocket
 
-Files: TypeAlias = tuple[tuple[dict[ObjectId, Node], dict[Node, int]], ...]
+Files: TypeAlias = tuple[tuple[dict[ObjectId, Node], dict[Node, int], Tree], ...]
 
 class Pipe:
     """The fast path for one connection of a :class:`hasys.directories.worker.peer_connections.TlsLink`."""
@@ -58,6 +58,8 @@ class Requests:
         stream: ChangeStream,
         pending: PendingWrites,
         syncs: Syncs | None,
+        tree: Tree | None = None,
+        on_node_added: Callable[[], None] | None = None,
     ) -> Requests: ...
     def ready(self, _events: int) -> None: ...
 

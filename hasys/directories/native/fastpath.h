@@ -14,7 +14,10 @@
 #define WRITE_HEADER 32                /* Object ID, offset and modification time of a WRITTEN frame. */
 /* A frame starts at this offset in the receive buffer, so that its file data is page-aligned. */
 #define FRAME_START (PAGE_BYTES - FRAME_HEADER - WRITE_HEADER)
-enum frame_kind { WRITTEN = 1, FLUSH = 24, APPLIED = 52, FLUSHED = 54 };
+enum frame_kind {
+    WRITTEN = 1, CREATED = 2, REMOVED = 4, ATTRIBUTESCHANGED = 7, FORGOTTEN = 22, FLUSH = 24, APPLIED = 52, FLUSHED = 54
+};
+enum { FILES_IDS, FILES_WRITTEN, FILES_TREE };  /* The items of an entry of FastPathHooks.files. */
 #define REGULAR_FILE 8                 /* FILE in hasys/directories/fs/tree.py. */
 #define TLS_RECORD 16384               /* The maximum plaintext bytes of one TLS record. */
 #define ENCRYPTED_RECORD (TLS_RECORD + 256 + 5)  /* The same record after encryption, with its header. */
@@ -23,6 +26,8 @@ enum frame_kind { WRITTEN = 1, FLUSH = 24, APPLIED = 52, FLUSHED = 54 };
 
 /* The Python attribute names that this module uses. Each is interned once, as s_NAME. */
 #define NAMES(X) \
+    X(absent_xattrs) X(add_created) X(birth_time) X(directories) X(drop_if_unused) X(get_or_assign_id) X(lookups) \
+    X(new_id) X(nodes) X(parent) X(push_soon) X(refs) X(root) \
     X(add) X(append) X(blocked) X(checkpoints) X(confirmed) X(cover) X(done) X(durable) X(extents) X(fail) X(fd) \
     X(file) X(flush) X(flushed) X(flushes) X(followed) X(handle) X(id) X(inner) X(is_idle) X(join) X(keep) X(kind) \
     X(link) X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(ready) X(receivers) \
@@ -76,7 +81,38 @@ int predictor_on_write(FsyncPredictor *self, uint64_t inode, int *data_only);
 void predictor_on_speculation(FsyncPredictor *self, uint64_t inode, PyObject *reply);
 /* Record an fsync by the application. Return the reply of a speculative fsync that covers it, or NULL. */
 PyObject *predictor_on_fsync(FsyncPredictor *self, uint64_t inode, int data_only);
+/* Record that the change with this number has set nothing but the times of a file. */
+void predictor_on_times_changed(FsyncPredictor *self, uint64_t inode, uint64_t number);
 void predictor_clear(FsyncPredictor *self);
+
+/* The FUSE requests of one mount. requests.c handles file data, and metadata_requests.c names and attributes. */
+typedef struct {
+    PyObject_HEAD
+    PyObject *connection, *nodes, *written, *primary, *stream, *pending, *syncs, *zero;
+    PyObject *tree, *on_node_added;    /* None if Python handles all names and attributes. */
+    PyObject *failed_inodes;           /* The files whose speculative fsync failed before it was claimed. */
+    char *allocation, *buffer;
+    FsyncPredictor predictor;
+} Requests;
+
+/* The result of a request that was handled. 0 means that Python must handle it, and -1 that an exception is set. */
+enum {
+    HANDLED = 1,                       /* The reply waits for frames that must be sent now. */
+    HANDLED_AND_SENT,                  /* No frame is waiting to be sent. */
+    HANDLED_AND_ANSWERED,              /* No program waits for the frames, so they can be sent with later ones. */
+};
+
+struct fuse_in_header;
+int handle_metadata_request(Requests *self, const struct fuse_in_header *header, const char *body, size_t size);
+/* Return whether every receiver knows the object and gets every change, which is not so during a resync. */
+int can_stream_directly(Requests *self, PyObject *id, PyObject *receivers);
+/* Apply a Created, Removed, AttributesChanged or Forgotten frame. Return 0 if Python must do that. */
+int apply_metadata_frame(Pipe *pipe, PyObject *session, int kind, const char *body, size_t size, uint64_t number);
+/* Return a borrowed reference to the node with this ID, and set `files` to the entry of its replicated directory.
+   Return NULL without an exception if the ID is unknown. */
+PyObject *find_by_id(Pipe *self, const char *id, PyObject **files);
+/* Return a borrowed reference to the node with this number, or NULL. */
+PyObject *find_by_number(PyObject *nodes, uint64_t number);
 
 /* The state of a BLAKE2b hash. See digest.c. */
 typedef struct {
@@ -126,6 +162,11 @@ int call_with_buffer(PyObject *function, const char *data, size_t size);
 int has_pending_mtime(PyObject *written, PyObject *node);
 /* Create a callable that replies to a FUSE request: a write of `size` bytes, or an fsync, which may have failed. */
 PyObject *reply_new(PyObject *connection, uint64_t unique, uint32_t size, int is_fsync);
+/* Create a callable that replies to a FUSE request with a copy of `payload`, which is at most an entry. */
+PyObject *reply_new_with_payload(PyObject *connection, uint64_t unique, const void *payload, size_t size);
+int reply_is_sent(PyObject *reply);
+/* Reply to a FUSE request at once. `error` is a negative errno or 0. */
+int write_reply(PyObject *connection, uint64_t unique, int error, const void *payload, size_t size);
 /* Create the reply to an fsync that the application has not requested yet. If that fsync fails before it is claimed,
    `inode` is added to the set `failed_inodes`. */
 PyObject *reply_new_speculative(PyObject *connection, PyObject *failed_inodes, uint64_t inode);

@@ -1,5 +1,5 @@
-/* Receives frames on a connection. Writes, fsyncs and acknowledgments are handled here, and all other frames in
-   Python. */
+/* Receives frames on a connection. Writes, fsyncs and acknowledgments are handled here, the most frequent other
+   changes in metadata_frames.c, and all other frames in Python. */
 
 #include "fastpath.h"
 
@@ -49,17 +49,22 @@ static int reserve(Pipe *self, size_t frame_size)
     return 0;
 }
 
-/* Return the node with this ID, and set `written` to the written files of its directory. Return NULL without an
-   exception if the ID is unknown. */
-static PyObject *find_node(Pipe *self, const char *id, PyObject **written)
+PyObject *find_by_id(Pipe *self, const char *id, PyObject **files)
 {
     PyObject *key = PyBytes_FromStringAndSize(id, 16), *node = NULL;
     for (Py_ssize_t i = 0; key != NULL && node == NULL && i < PyTuple_Size(self->files); i++) {
-        PyObject *files = PyTuple_GetItem(self->files, i);
-        node = PyDict_GetItemWithError(PyTuple_GetItem(files, 0), key);
-        *written = PyTuple_GetItem(files, 1);
+        *files = PyTuple_GetItem(self->files, i);
+        node = PyDict_GetItemWithError(PyTuple_GetItem(*files, FILES_IDS), key);
     }
     Py_XDECREF(key);
+    return node;
+}
+
+/* Like find_by_id(), but return a new reference, and set `written` to the written files of the node's directory. */
+static PyObject *find_node(Pipe *self, const char *id, PyObject **written)
+{
+    PyObject *files, *node = find_by_id(self, id, &files);
+    *written = node == NULL ? NULL : PyTuple_GetItem(files, FILES_WRITTEN);
     return Py_XNewRef(node);
 }
 
@@ -154,12 +159,14 @@ static int process_frames(Pipe *self, PyObject *link, PyObject *on_message, PyOb
         self->frame_size = FRAME_HEADER;
         int is_write = kind == WRITTEN && size >= WRITE_HEADER;
         int is_fsync = kind == FLUSH && size == 21 && self->syncs != Py_None;
-        if (self->get_session != Py_None && (is_write || is_fsync)) {
+        int is_metadata = kind == CREATED || kind == REMOVED || kind == ATTRIBUTESCHANGED || kind == FORGOTTEN;
+        if (self->get_session != Py_None && (is_write || is_fsync || is_metadata)) {
             if (*session == NULL && (*session = PyObject_CallFunctionObjArgs(self->get_session, link, NULL)) == NULL)
                 return -1;
             if (*session != Py_None)
                 handled = is_write ? apply_write(self, *session, body, size, number)
-                                   : start_fsync(self, link, *session, body, number);
+                        : is_fsync ? start_fsync(self, link, *session, body, number)
+                        : apply_metadata_frame(self, *session, kind, body, size, number);
         } else if ((kind == APPLIED || kind == FLUSHED) && size == 0 && self->on_confirmed != Py_None) {
             handled = pending_acknowledge(self->pending, link, number, kind == FLUSHED);
             if (handled == 0) {

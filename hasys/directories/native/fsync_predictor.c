@@ -3,7 +3,8 @@
    A database syncs its log after each write. Once a file shows this pattern, its fsync starts speculatively with the
    write and is already in progress when the application requests it. The application then waits once instead of twice.
 
-   A speculative fsync is valid only if nothing else has changed since it started, except for writes to other files. */
+   A speculative fsync is valid only if nothing else has changed since it started, except for writes to other files.
+   An fdatasync also survives a change of times, which the kernel's write-back cache sends between the two. */
 
 #include "fastpath.h"
 
@@ -60,6 +61,17 @@ PyObject *predictor_on_fsync(FsyncPredictor *self, uint64_t inode, int data_only
     file->writes = 0;
     file->data_only = data_only;
     return reply;
+}
+
+void predictor_on_times_changed(FsyncPredictor *self, uint64_t inode, uint64_t number)
+{
+    FileHistory *file = find_file(self, inode);
+    predictor_observe(self, number - 1);
+    self->last_change = number;
+    if (file != NULL && file->reply != NULL && !file->data_only) {
+        file->streak = -MISPREDICTION_PENALTY;
+        Py_CLEAR(file->reply);
+    }
 }
 
 void predictor_clear(FsyncPredictor *self)

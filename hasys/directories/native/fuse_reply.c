@@ -1,36 +1,41 @@
-/* Replies to FUSE requests. A reply is sent once every replica has a write, or has synced it to disk. */
+/* Replies to FUSE requests. A reply is sent once every replica has a change, or has synced it to disk. */
 
 #include "fastpath.h"
 
 #include <errno.h>
 #include <linux/fuse.h>
-#include <unistd.h>
+#include <string.h>
+#include <sys/uio.h>
 
 typedef struct {
     PyObject_HEAD
     PyObject *connection, *failed_inodes;
     uint64_t unique, inode;            /* unique: the FUSE request ID, or 0 until the reply is claimed. */
-    uint32_t size;                     /* The size of a write. An fsync has none. */
+    char payload[sizeof(struct fuse_entry_out)];
+    size_t size;                       /* The size of the payload. An fsync has none. */
     int is_fsync, completed;
 } Reply;
 
-static int send_reply(Reply *self, int error)
+int write_reply(PyObject *connection, uint64_t unique, int error, const void *payload, size_t size)
 {
-    struct {
-        struct fuse_out_header header;
-        struct fuse_write_out body;
-    } out = {{self->is_fsync ? sizeof out.header : sizeof out, error, self->unique}, {self->size, 0}};
-    long long fd = get_int_attr(self->connection, s_fd);
+    struct fuse_out_header header = {(uint32_t)(sizeof header + size), error, unique};
+    const struct iovec parts[] = {{&header, sizeof header}, {(void *)payload, size}};
+    long long fd = get_int_attr(connection, s_fd);
     if (fd < -1)
         return -1;
-    if (fd >= 0 && write((int)fd, &out, out.header.len) < 0 && errno != ENOENT && errno != EBADF) {
+    if (fd >= 0 && writev((int)fd, parts, 2) < 0 && errno != ENOENT && errno != EBADF) {
         PyErr_SetFromErrno(PyExc_OSError);
         return -1;
     }
     return 0;
 }
 
-/* Called as reply() after a write, and as reply(error) after an fsync. */
+static int send_reply(Reply *self, int error)
+{
+    return write_reply(self->connection, self->unique, error, self->payload, self->size);
+}
+
+/* Called as reply() after a change, and as reply(error) after an fsync. */
 static PyObject *reply_call(PyObject *object, PyObject *arguments, PyObject *keywords)
 {
     Reply *self = (Reply *)object;
@@ -62,16 +67,31 @@ PyType_Spec reply_spec = {
     "hasys.directories.native._native.Answer", sizeof(Reply), 0, Py_TPFLAGS_DEFAULT | Py_TPFLAGS_DISALLOW_INSTANTIATION,
     reply_slots};
 
-PyObject *reply_new(PyObject *connection, uint64_t unique, uint32_t size, int is_fsync)
+PyObject *reply_new_with_payload(PyObject *connection, uint64_t unique, const void *payload, size_t size)
 {
     Reply *self = (Reply *)((allocfunc)PyType_GetSlot(reply_type, Py_tp_alloc))(reply_type, 0);
     if (self != NULL) {
         self->connection = Py_NewRef(connection);
         self->unique = unique;
         self->size = size;
-        self->is_fsync = is_fsync;
+        if (size)
+            memcpy(self->payload, payload, size);
     }
     return (PyObject *)self;
+}
+
+PyObject *reply_new(PyObject *connection, uint64_t unique, uint32_t size, int is_fsync)
+{
+    struct fuse_write_out out = {.size = size};
+    Reply *self = (Reply *)reply_new_with_payload(connection, unique, &out, is_fsync ? 0 : sizeof out);
+    if (self != NULL)
+        self->is_fsync = is_fsync;
+    return (PyObject *)self;
+}
+
+int reply_is_sent(PyObject *reply)
+{
+    return ((Reply *)reply)->completed;
 }
 
 PyObject *reply_new_speculative(PyObject *connection, PyObject *failed_inodes, uint64_t inode)

@@ -37,6 +37,14 @@ int set_int_attr(PyObject *object, PyObject *name, uint64_t value)
     return result;
 }
 
+PyObject *find_by_number(PyObject *nodes, uint64_t number)
+{
+    PyObject *key = nodes == NULL ? NULL : PyLong_FromUnsignedLongLong(number);
+    PyObject *node = key == NULL ? NULL : PyDict_GetItemWithError(nodes, key);
+    Py_XDECREF(key);
+    return node;
+}
+
 int has_pending_mtime(PyObject *written, PyObject *node)
 {
     PyObject *mtime = PyDict_GetItemWithError(written, node);

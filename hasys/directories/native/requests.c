@@ -23,25 +23,17 @@
 #define KILL_SUIDGID (1 << 2)          /* FUSE_WRITE_KILL_SUIDGID in newer kernel headers. */
 #define LARGE_WRITE (32 << 10)         /* A larger write is sent in chunks before it is written locally. */
 #define CHUNK_BYTES (60 << 10)         /* With its header, a chunk fills its TLS records. */
-#define HANDLED_AND_SENT 2             /* The request was handled, and no data is waiting to be sent. */
-
-typedef struct {
-    PyObject_HEAD
-    PyObject *connection, *nodes, *written, *primary, *stream, *pending, *syncs, *zero;
-    PyObject *failed_inodes;           /* The files whose speculative fsync failed before it was claimed. */
-    char *allocation, *buffer;
-    FsyncPredictor predictor;
-} Requests;
 
 static int speculate_fsync(Requests *self, uint64_t inode, PyObject *id, int fd);
 
-/* Requests(connection, nodes, written, writer, stream, pending, syncs) */
+/* Requests(connection, nodes, written, writer, stream, pending, syncs, tree, on_node_added) */
 static PyObject *requests_new(PyTypeObject *type, PyObject *arguments, PyObject *keywords)
 {
     PyObject *connection, *nodes, *written, *primary, *stream, *pending, *syncs;
+    PyObject *tree = Py_None, *on_node_added = Py_None;
     (void)keywords;
-    if (!PyArg_ParseTuple(arguments, "OO!O!OOOO", &connection, &PyDict_Type, &nodes, &PyDict_Type, &written, &primary,
-                          &stream, &pending, &syncs))
+    if (!PyArg_ParseTuple(arguments, "OO!O!OOOO|OO", &connection, &PyDict_Type, &nodes, &PyDict_Type, &written,
+                          &primary, &stream, &pending, &syncs, &tree, &on_node_added))
         return NULL;
     Requests *self = (Requests *)((allocfunc)PyType_GetSlot(type, Py_tp_alloc))(type, 0);
     if (self == NULL)
@@ -53,6 +45,8 @@ static PyObject *requests_new(PyTypeObject *type, PyObject *arguments, PyObject 
     self->stream = Py_NewRef(stream);
     self->pending = Py_NewRef(pending);
     self->syncs = Py_NewRef(syncs);
+    self->tree = Py_NewRef(tree);
+    self->on_node_added = Py_NewRef(on_node_added);
     self->zero = PyLong_FromLong(0);
     self->failed_inodes = PySet_New(NULL);
     if ((self->allocation = aligned_alloc(PAGE_BYTES, PAGE_BYTES + BUFFER_BYTES)) == NULL) {
@@ -67,7 +61,8 @@ static void requests_free(PyObject *object)
 {
     Requests *self = (Requests *)object;
     PyObject **owned[] = {&self->connection, &self->nodes, &self->written, &self->primary, &self->stream,
-                          &self->pending, &self->syncs, &self->zero, &self->failed_inodes};
+                          &self->pending, &self->syncs, &self->zero, &self->failed_inodes, &self->tree,
+                          &self->on_node_added};
     for (size_t i = 0; i < sizeof owned / sizeof *owned; i++)
         Py_CLEAR(*owned[i]);
     predictor_clear(&self->predictor);
@@ -111,8 +106,7 @@ static int is_intent_logged(Requests *self, PyObject *id, uint64_t offset, uint6
     return result;
 }
 
-/* Return whether every receiver knows the object and gets every write, which is not so during a resync. */
-static int can_stream_directly(Requests *self, PyObject *id, PyObject *receivers)
+int can_stream_directly(Requests *self, PyObject *id, PyObject *receivers)
 {
     Py_ssize_t count = PyTuple_Size(receivers);
     if (count <= 0)
@@ -174,9 +168,7 @@ static int send_write(PyObject *receivers, PyObject *id, uint64_t number, uint64
    Python must handle the request. */
 static int find_file(Requests *self, uint64_t inode, PyObject **node, PyObject **id, long long *fd)
 {
-    PyObject *key = PyLong_FromUnsignedLongLong(inode);
-    *node = key == NULL ? NULL : Py_XNewRef(PyDict_GetItemWithError(self->nodes, key));
-    Py_XDECREF(key);
+    *node = Py_XNewRef(find_by_number(self->nodes, inode));
     if (*node == NULL)
         return PyErr_Occurred() ? -1 : 0;
     *id = PyObject_GetAttr(*node, s_id);
@@ -294,10 +286,11 @@ static int write_and_replicate(Requests *self, const struct fuse_in_header *head
     int result = reply == NULL ? -1
                : early ? pending_add_early(self->pending, (uint64_t)number, in->size, reply)
                : pending_add(self->pending, (uint64_t)number, reply);
+    int answered = result > 0 && reply_is_sent(reply);
     Py_XDECREF(reply);
     if (result > 0 && PyTuple_Size(receivers) > 0)
         result = speculate_fsync(self, header->nodeid, id, fd);
-    return result > 0 && sent_early ? HANDLED_AND_SENT : result;
+    return result < 0 ? -1 : answered ? HANDLED_AND_ANSWERED : sent_early ? HANDLED_AND_SENT : HANDLED;
 }
 
 /* Handle FUSE_WRITE like FileHandlers.write and ReplicatedWrite. */
@@ -450,14 +443,16 @@ static int reply_error(Requests *self, uint64_t unique)
     return result == NULL ? -1 : 1;
 }
 
-/* Send the buffered encrypted data to all receivers. */
-static int flush_links(Requests *self)
+/* Send the buffered encrypted data to all receivers, either now or as TlsLink.push_soon does. */
+static int flush_links(Requests *self, int now)
 {
     PyObject *receivers = PyObject_GetAttr(self->stream, s_receivers);
     int result = receivers == NULL ? -1 : 0;
     for (Py_ssize_t i = 0; result == 0 && i < PyTuple_Size(receivers); i++) {
         PyObject *link = PyObject_GetAttr(PyTuple_GetItem(receivers, i), s_link);
-        result = link == NULL ? -1 : pipe_flush(link);
+        PyObject *scheduled = link == NULL || now ? NULL : PyObject_CallMethodObjArgs(link, s_push_soon, NULL);
+        result = link != NULL && now ? pipe_flush(link) : scheduled == NULL ? -1 : 0;
+        Py_XDECREF(scheduled);
         Py_XDECREF(link);
     }
     Py_XDECREF(receivers);
@@ -468,7 +463,7 @@ static int flush_links(Requests *self)
 static PyObject *requests_ready(PyObject *object, PyObject *events)
 {
     Requests *self = (Requests *)object;
-    int status = 1, sent = 0;
+    int status = 1, sent = 0, answered = 0;
     for (int count = 0; status > 0 && count < REQUESTS_PER_ITERATION; count++) {
         long long fd = get_int_attr(self->connection, s_fd);
         if (fd < 0)
@@ -486,16 +481,18 @@ static PyObject *requests_ready(PyObject *object, PyObject *events)
         const char *body = self->buffer + sizeof *header;
         size_t body_size = (size_t)size - sizeof *header;
         status = header->opcode == FUSE_WRITE ? write_file(self, header, body, body_size)
-               : header->opcode == FUSE_FSYNC ? fsync_file(self, header, body, body_size) : 0;
-        if (status == 1 && header->opcode == FUSE_WRITE && sent++ == 0)
-            if (flush_links(self) < 0)  /* Let the replicas start, whether or not more writes follow. */
+               : header->opcode == FUSE_FSYNC ? fsync_file(self, header, body, body_size)
+               : handle_metadata_request(self, header, body, body_size);
+        answered |= status == HANDLED_AND_ANSWERED;
+        if (status == HANDLED && header->opcode != FUSE_FSYNC && sent++ == 0)
+            if (flush_links(self, 1) < 0)  /* Let the replicas start, whether or not more changes follow. */
                 return NULL;
         if (status < 0)
             status = reply_error(self, header->unique);
         else if (status == 0)
             status = handle_in_python(self, self->buffer, (size_t)size);
     }
-    return status < 0 || (sent > 1 && flush_links(self) < 0) ? NULL : Py_NewRef(Py_None);
+    return status < 0 || ((sent > 1 || answered) && flush_links(self, sent > 1) < 0) ? NULL : Py_NewRef(Py_None);
 }
 
 static PyMethodDef methods[] = {

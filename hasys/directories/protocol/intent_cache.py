@@ -24,21 +24,21 @@ class IntentCache:
     """An in-memory index of the directories and file extents that one write-intent log segment covers.
 
     The caller numbers its appends to the log. The cache stores the append number of each record, so that a change can
-    wait until that append is durable. The native fast path reads ``newest`` and ``extents`` by name.
+    wait until that append is durable. The native fast path reads the attributes by name.
     """
 
-    __slots__ = ("_directories", "extents", "newest")
+    __slots__ = ("directories", "extents", "newest")
 
     def __init__(self, newest: ObjectId) -> None:
         """Create an empty cache. Objects with an ID greater than ``newest`` are newer than the segment and need no
         records.
         """
         self.newest = newest
-        self._directories: dict[ObjectId, int] = {}
+        self.directories: dict[ObjectId, int] = {}
         self.extents: dict[ObjectId, dict[int, int]] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._directories or self.extents)
+        return bool(self.directories or self.extents)
 
     def required_durable_append_number(self, touched: Sequence[Touched]) -> int:
         """Return the number of the last write-intent log append that must be on disk before a change is made.
@@ -64,7 +64,7 @@ class IntentCache:
                         if append_number > last:
                             last = append_number
             elif isinstance(item, TouchedDirectory) and item.directory <= newest:
-                append_number = self._directories.get(item.directory)
+                append_number = self.directories.get(item.directory)
                 if append_number is None:
                     return -1
                 last = max(last, append_number)
@@ -79,8 +79,8 @@ class IntentCache:
         added = []
         for item in touched:
             if isinstance(item, TouchedDirectory):
-                if item.directory <= self.newest and item.directory not in self._directories:
-                    self._directories[item.directory] = append_number
+                if item.directory <= self.newest and item.directory not in self.directories:
+                    self.directories[item.directory] = append_number
                     added.append((item.directory, 0, 0))
             elif item.id <= self.newest:
                 added += self._add_range(item, append_number)

@@ -96,7 +96,7 @@ class ReceiverSession:
     """Applies the messages of one primary to the local replica.
 
     The native fast path accesses ``done`` (the last sequence number processed), ``confirmed`` (the last one
-    acknowledged) and :meth:`flushed` by name.
+    acknowledged), ``located`` and :meth:`flushed` by name.
     """
 
     def __init__(self, owner: SessionOwner, link: PeerConnection) -> None:
@@ -105,7 +105,7 @@ class ReceiverSession:
         self._async_receiver = owner.async_receiver
         self._replica = owner.replica
         self._objects = owner.replica.objects
-        self._located = LocatedObjects(self._objects)
+        self.located = LocatedObjects(self._objects)
         self._resync: ResyncReceiver | None = None
         """The resync in progress, if any."""
         self._helper: ResyncReceiver | None = None
@@ -190,7 +190,7 @@ class ReceiverSession:
         if self._open:
             self._open = False
             self._queue.clear()
-            self._located.clear()
+            self.located.clear()
             if self._async_receiver is not None and self._owner.is_active(self):
                 self._async_receiver.pause()
 
@@ -215,7 +215,7 @@ class ReceiverSession:
             else:
                 self._objects.apply(change)
             if type(change) is Created:
-                self._located.add_created(change.id)
+                self.located.add_created(change.id)
         except ApplyError as e:
             self._report_failure(number, affected_records(change), e)
 
@@ -274,10 +274,10 @@ class ReceiverSession:
                     resync.locate(id, parent, name)
                 else:
                     self._apply_or_report_failure(
-                        number, (IntentRecord(parent),), partial(self._located.locate, id, parent, name)
+                        number, (IntentRecord(parent),), partial(self.located.locate, id, parent, name)
                     )
             case Forgotten(id):
-                self._located.forget(id)
+                self.located.forget(id)
             case IntentRecords(records):
                 if resync is not None:
                     resync.mark_mismatches_for_backup(verification_mismatches.mismatched_ids(records))
@@ -332,7 +332,7 @@ class ReceiverSession:
         An in-sync replica performs some operations in the same way as a replica that is being resynced.
         """
         if self._helper is None:
-            self._helper = ResyncReceiver(self._objects, self._located, preserve_all=False)
+            self._helper = ResyncReceiver(self._objects, self.located, preserve_all=False)
         return self._helper
 
     def _apply_or_report_failure(self, number: int, records: tuple[IntentRecord, ...], action: Callback) -> None:
@@ -381,7 +381,7 @@ class ReceiverSession:
         preserve_all, timeline = self._decide_if_resync_preserves_all(message)
         if self._diverged_from:
             self._owner.on_divergence(self._diverged_from)
-        self._resync = ResyncReceiver(self._objects, self._located, preserve_all)
+        self._resync = ResyncReceiver(self._objects, self.located, preserve_all)
         on_stored = self._pause_until_callback()
         metadata = replace(metadata_store.metadata, joining=True, line=timeline)
         if message.full:

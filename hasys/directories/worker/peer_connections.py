@@ -31,6 +31,8 @@ TIMEOUT_SECONDS = 3.0
 """The timeout for connecting, for the handshake, and for TCP acknowledgments."""
 _PUSH_BYTES = 1 << 17
 """This much data is sent without waiting for the end of the iteration, so that the other end can start on it."""
+_PUSH_DELAY_SECONDS = 0.005
+"""How long frames for which no program waits may stay buffered, so that the other end wakes up once for many."""
 _ALIVE_FRAME = b"".join(pack(Alive()))
 
 
@@ -105,8 +107,8 @@ def _start_tls(sock: socket.socket, settings: Settings, *nodes: str, server: boo
 class TlsLink:
     """Implements :class:`hasys.directories.protocol.environment_interfaces.Link` over TLS.
 
-    The native fast path accesses ``open``, ``pipe``, ``is_idle``, :meth:`send`, :meth:`push`, :meth:`fail`,
-    :meth:`ready` and :meth:`on_native_read` by name.
+    The native fast path accesses ``open``, ``pipe``, ``is_idle``, :meth:`send`, :meth:`push`, :meth:`push_soon`,
+    :meth:`fail`, :meth:`ready` and :meth:`on_native_read` by name.
     """
 
     def __init__(
@@ -139,6 +141,7 @@ class TlsLink:
         self._failed = False
         self._push_scheduled = self._awaiting_writable = False
         """Whether a push is scheduled for the end of this iteration, and whether the socket's send buffer is full."""
+        self._push_timer_running = False
         self.pipe = None if native.DISABLED_REASON else sock.pipe(self._lock, hooks, loop.syncs)
         self._io_handler = self.ready
         if self.pipe is not None:
@@ -223,6 +226,18 @@ class TlsLink:
         if self._awaiting_writable != bool(self._sock.unsent_bytes):
             self._awaiting_writable = not self._awaiting_writable
             self._loop.watch(self._fd, self._io_handler, READABLE | WRITABLE if self._awaiting_writable else READABLE)
+
+    def push_soon(self) -> None:
+        """Send the queued frames within a few milliseconds, or now if they are enough for an efficient send."""
+        if self._sock.bytes_since_last_push >= _PUSH_BYTES:
+            self.push()
+        elif not self._push_timer_running:
+            self._push_timer_running = True
+            self._loop.call_later(_PUSH_DELAY_SECONDS, self._on_push_timer)
+
+    def _on_push_timer(self) -> None:
+        self._push_timer_running = False
+        self.push()
 
     def _flush_socket_with_lock_held(self) -> None:
         try:

@@ -447,7 +447,7 @@ class Worker:
             result.close()
         else:
             assert self._opened is not None
-            files = tuple((disk.tree.ids, disk.unsynced_files) for disk in self._opened.disks.values())
+            files = tuple((disk.tree.ids, disk.unsynced_files, disk.tree) for disk in self._opened.disks.values())
             hooks = FastPathHooks(files, receiver.fast_path_session)
             link = TlsLink(
                 self._loop, result, receiver.on_message, receiver.on_idle, self._on_disconnected, hooks=hooks

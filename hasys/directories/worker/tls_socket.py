@@ -15,7 +15,7 @@ from typing import Any
 
 from hasys.directories import native
 from hasys.directories.control_protocol import Settings
-from hasys.directories.fs.tree import Node
+from hasys.directories.fs.tree import Node, Tree
 from hasys.directories.fuse.async_fsync import AsyncFsync
 from hasys.directories.protocol import wire
 from hasys.directories.protocol.changes import ObjectId
@@ -39,8 +39,8 @@ _WOULD_BLOCK = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
 class FastPathHooks:
     """The objects through which the native fast path handles frames without creating messages."""
 
-    files: tuple[tuple[dict[ObjectId, Node], dict[Node, int]], ...] = ()
-    """For each directory, the located nodes by ID and the files written since the last sync."""
+    files: tuple[tuple[dict[ObjectId, Node], dict[Node, int], Tree], ...] = ()
+    """For each directory, the located nodes by ID, the files written since the last sync, and the tree."""
     get_session: Callable[[Any], object] | None = None
     """See :meth:`hasys.directories.protocol.receiver.Receiver.fast_path_session`."""
     confirmed: Callable[[Any, int, bool], None] | None = None

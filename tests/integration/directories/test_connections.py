@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 from anyio.from_thread import start_blocking_portal
@@ -120,6 +121,32 @@ def test_messages_arrive_unchanged_with_a_slow_reader(worker: FakeWorker, author
     run_until(loop, lambda: bool(errors))
     assert received == [(0, True), (1, True), (2, True), (3, True), (4, Ping())]
     assert (local.open, local.backlog()) == (False, 0)
+    loop.close()
+
+
+def test_buffered_frames_leave_without_further_traffic(
+    worker: FakeWorker, authority: ClusterCa, tmp_path: Path
+) -> None:
+    ends: Any = connect(worker, make_settings(issue(authority, tmp_path / "n1", "n1")))
+    loop, received, ignore = EventLoop(), [], partial(lambda *_: None)
+    local = TlsLink(loop, ends[0], ignore, ignore, ignore)
+
+    def buffer_frame(number: int) -> None:
+        ends[0].encrypt(pack(Ping(), number)[0])  # as the fast path does
+        local.push_soon()
+        assert local.backlog()
+
+    def on_message(_link: TlsLink, number: int, _message: object) -> None:
+        received.append(number)
+        if number < 3:
+            buffer_frame(number + 1)
+
+    remote = TlsLink(loop, ends[1], on_message, ignore, ignore)
+    buffer_frame(1)
+    run_until(loop, lambda: len(received) == 3)
+    assert received == [1, 2, 3]
+    for link in (local, remote):
+        link.close("done")
     loop.close()
 
 

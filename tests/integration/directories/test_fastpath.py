@@ -48,58 +48,13 @@ from hasys.directories.protocol.primary import Primary
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
 from hasys.model.errors import HasysError
-from hasys.model.in_sync_set import ReplicaMetadata
-from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
+from tests.integration.directories.fastpath_fakes import FakeTls, make_metadata_dir, tls_record
+from tests.sim.directories.metadata import FakeMetadataFiles
 
 EXTENT_BYTES = 4 << 20  # Simulations in the same process reduce the product's constant.
 
 pytestmark = pytest.mark.skipif(bool(native.DISABLED_REASON), reason=native.DISABLED_REASON)
 FILE_ID, OTHER_ID = b"f" * 16, b"o" * 16
-
-
-class FakeTls:
-    """A stand-in for TLS that produces records without encrypting them. It is also one end of a connection."""
-
-    def __init__(self) -> None:
-        self.local, self.remote = socket.socketpair()
-        self.unsent_bytes, self.unsent = 0, b""
-        self._in, self._out = b"", b""
-        self.tls = SimpleNamespace(write=self._encrypt, read=self._decrypt)
-        self.incoming = SimpleNamespace(write=self._feed, read=lambda: b"")
-        self.outgoing = SimpleNamespace(read=self._drain)
-        self.lock = SimpleNamespace(acquire=lambda: True, release=lambda: None)
-
-    def fileno(self) -> int:
-        return self.local.fileno()
-
-    def keep(self, rest: bytes) -> None:
-        self.unsent += rest
-
-    def close(self) -> None:
-        self.local.close()
-        self.remote.close()
-
-    def _encrypt(self, data: memoryview) -> None:
-        for offset in range(0, len(data), 16384):
-            self._out += tls_record(data[offset : offset + 16384])
-
-    def _drain(self) -> bytes:
-        out, self._out = self._out, b""
-        return out
-
-    def _feed(self, data: memoryview) -> None:
-        self._in += data
-
-    def _decrypt(self, max_bytes: int, buffer: memoryview) -> int:
-        (size,) = struct.unpack_from(">H", self._in, 3)
-        assert size <= max_bytes
-        buffer[:size] = self._in[5 : 5 + size]
-        self._in = self._in[5 + size :]
-        return int(size)
-
-
-def tls_record(data: bytes | memoryview) -> bytes:
-    return b"\x17\x03\x03" + struct.pack(">H", len(data)) + data
 
 
 def _split_randomly(data: bytes, rng: random.Random, max_bytes: int) -> Iterator[bytes]:
@@ -118,7 +73,7 @@ def random_message(rng: random.Random) -> Message:
         Applied(),
         Flushed(),
         Ping(),
-        Removed(FILE_ID, b"n", OTHER_ID),
+        Removed(OTHER_ID, b"n", FILE_ID),
         ApplyFailed((), "한"),
     )
     return rng.choice((written, written, *others))
@@ -190,7 +145,7 @@ def test_receiver_writes_open_files_natively_and_passes_the_rest_to_python(seed:
         node.file = file.fileno()
         written: dict[Node, int] = {}
         decoded, native_error, reply = decode_in_native(
-            data, rng, (({FILE_ID: node}, written),), lambda _: session, None, None, None
+            data, rng, (({FILE_ID: node}, written, None),), lambda _: session, None, None, None
         )
         if error:
             assert native_error == error
@@ -228,7 +183,13 @@ def test_encryption_failure_breaks_the_link(tmp_path: Path) -> None:
     with (tmp_path / "file").open("w+b", buffering=0) as file:
         node: Any = Node(5, 8, None, b"file", None)
         node.file = file.fileno()
-        pipe_args: Any = (({FILE_ID: node}, {}),), lambda _: SimpleNamespace(done=0, confirmed=0), None, None, None
+        pipe_args: Any = (
+            (({FILE_ID: node}, {}, None),),
+            lambda _: SimpleNamespace(done=0, confirmed=0),
+            None,
+            None,
+            None,
+        )
         untyped_tls: Any = fake_tls
         link.pipe = native.extension.Pipe(
             untyped_tls, tls, fake_tls.incoming, fake_tls.outgoing, fake_tls.lock, wire, *pipe_args
@@ -255,8 +216,9 @@ def test_c_constants_match_python() -> None:
     directory = Path(native.__file__).parent
     text = "".join(path.read_text() for path in sorted(directory.glob("*.[ch]")))
     kinds = {name.upper(): number for number, kind in wire._KINDS.items() for name in (kind.__name__,)}
-    enumerators = ", ".join(f"{name} = {kinds[name]}" for name in ("WRITTEN", "FLUSH", "APPLIED", "FLUSHED"))
-    assert f"enum frame_kind {{ {enumerators} }}" in text
+    (enumerators,) = re.findall(r"enum frame_kind \{(.+?)\}", text, re.DOTALL)
+    for name, number in re.findall(r"(\w+) = (\d+)", enumerators):
+        assert kinds[name] == int(number), name
     constants = {
         "REGULAR_FILE": FILE_KIND,
         "TLS_RECORD": TLS_RECORD_BYTES,
@@ -334,12 +296,6 @@ class FakeMount:
         self._device.close()
 
 
-def make_metadata_dir() -> MetadataDirectory:
-    directory = MetadataDirectory(random.Random(1))
-    directory.apply("notes", ReplicaMetadata("shop"))
-    return directory
-
-
 def random_request(rng: random.Random, node: int, unique: int) -> bytes:
     data = rng.randbytes(rng.choice((0, 1, 4096)))
     size = len(data) + rng.choice((0, 0, 0, 7))
@@ -389,6 +345,8 @@ class FakeReplica:
 
     def push(self) -> None:
         """Do nothing, because this fake buffers no data."""
+
+    push_soon = push
 
     def backlog(self) -> int:
         return 0

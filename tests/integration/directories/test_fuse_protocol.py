@@ -22,7 +22,7 @@ from hasys.directories.fuse.protocol import IN_HEADER, INIT_IN, INIT_OUT, OUT_HE
     [
         ("IN_HEADER", 40), ("OUT_HEADER", 16), ("ATTR", 88), ("ENTRY", 128), ("ATTR_OUT", 104), ("INIT_OUT", 64),
         ("SETATTR_IN", 88),
-        ("STATFS_OUT", 80), ("WRITE_IN", 40), ("FALLOCATE_IN", 32), ("CREATE_IN", 16), ("OPEN_OUT", 16),
+        ("STATFS_OUT", 80), ("WRITE_IN", 40), ("FALLOCATE_IN", 32),
     ],
 )  # fmt: skip
 def test_structure_sizes_match_the_linux_header(structure: str, size: int) -> None:

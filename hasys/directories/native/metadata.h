@@ -1,0 +1,49 @@
+/* Declarations for changes to names and attributes. metadata_requests.c makes them on the primary, metadata_frames.c
+   applies them on a receiver, and nodes.c has what both share.
+
+   A function that returns 0 has had no effect that matters, and Python then repeats the request or the frame. It may
+   leave an exception set, which decline() sorts out. */
+
+#ifndef HASYS_METADATA_H
+#define HASYS_METADATA_H
+
+#include "fastpath.h"
+
+#include <sys/stat.h>
+
+#define ID_BYTES 16
+#define DIRECTORY 4                    /* See hasys/directories/fs/tree.py. */
+#define MAX_SECONDS 9223372036LL       /* MAX_TIME_NS in hasys/directories/fs/syscalls.py. */
+
+/* An open file or directory that has a name and an ID, and below which nothing is excluded. The tree owns the
+   references. */
+typedef struct {
+    PyObject *node, *id;
+    int fd, kind;
+} OpenNode;
+
+/* Return a borrowed reference to an attribute that the object stores, or NULL with an exception set. */
+PyObject *borrow_attr(PyObject *object, PyObject *name);
+/* Discard the result of a call, and return whether it succeeded. */
+int succeeded(PyObject *result);
+/* Return 0 to let Python repeat the operation, which reports an OSError itself. Return -1 for any other exception. */
+int decline(void);
+
+/* Fill in `result` and return 1 if the node qualifies as an OpenNode. The descriptor is valid as in Tree.open. */
+int open_node(PyObject *tree, PyObject *node, OpenNode *result);
+/* Return whether a name is valid, and is neither reserved nor too long. */
+int is_ordinary_name(const char *name, size_t size);
+/* Create a regular file or a directory, and return its descriptor or -1. The caller has released the GIL. */
+int create_object(int directory, const char *name, mode_t mode);
+/* Store the ID of a new object on disk, and add the object to the tree, which takes over `fd`. Return a borrowed
+   reference to its node. After a failure, the object has been removed again. */
+PyObject *register_object(PyObject *tree, const OpenNode *parent, const char *name, PyObject *id, int fd,
+                          const struct stat *info);
+/* Remove an object whose creation could not be completed, and close `fd`. */
+void undo_create(int directory, const char *name, mode_t mode, int fd);
+/* Find the object whose only name is `name`, and open it. */
+int open_entry(PyObject *tree, const OpenNode *parent, const char *name, OpenNode *result);
+/* Remove that name like create_remove_rename.remove. Return -1 with an exception set if the tree was not updated. */
+int remove_entry(PyObject *tree, const OpenNode *parent, const char *name, const OpenNode *entry);
+
+#endif

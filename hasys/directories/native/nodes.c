@@ -1,0 +1,133 @@
+/* Creates and removes files and directories for the fast path. The system calls are made here, without the GIL, and
+   hasys/directories/fs/tree.py does the bookkeeping. */
+
+#include "metadata.h"
+
+#include <fcntl.h>
+#include <limits.h>
+#include <string.h>
+#include <sys/xattr.h>
+#include <unistd.h>
+
+PyObject *borrow_attr(PyObject *object, PyObject *name)
+{
+    PyObject *value = object == NULL ? NULL : PyObject_GetAttr(object, name);
+    Py_XDECREF(value);
+    return value;
+}
+
+int succeeded(PyObject *result)
+{
+    Py_XDECREF(result);
+    return result != NULL;
+}
+
+int decline(void)
+{
+    if (PyErr_Occurred() && !PyErr_ExceptionMatches(PyExc_OSError))
+        return -1;
+    PyErr_Clear();
+    return 0;
+}
+
+int open_node(PyObject *tree, PyObject *node, OpenNode *result)
+{
+    if (node == NULL || borrow_attr(node, s_inner) != Py_None || is_attr_same(node, s_name, Py_None) != 0)
+        return 0;
+    long long kind = get_int_attr(node, s_kind);
+    PyObject *id = kind == REGULAR_FILE || kind == DIRECTORY ? borrow_attr(node, s_id) : NULL;
+    if (id == NULL || !PyBytes_Check(id) || PyBytes_Size(id) != ID_BYTES
+        || !succeeded(PyObject_CallMethodObjArgs(tree, s_open, node, NULL)))
+        return 0;
+    *result = (OpenNode){node, id, (int)get_int_attr(node, s_file), (int)kind};
+    return result->fd >= 0;
+}
+
+int is_ordinary_name(const char *name, size_t size)
+{
+    static const char *const special[] = {"", ".", "..", ".hasys", "lost+found"};
+    for (size_t i = 0; i < sizeof special / sizeof *special; i++)
+        if (size == strlen(special[i]) && memcmp(name, special[i], size) == 0)
+            return 0;
+    return size <= NAME_MAX && memchr(name, '/', size) == NULL && memchr(name, '\0', size) == NULL;
+}
+
+int create_object(int directory, const char *name, mode_t mode)
+{
+    if (S_ISREG(mode))
+        return openat(directory, name, O_CREAT | O_EXCL | O_RDWR | O_CLOEXEC, mode & 07777);
+    if (mkdirat(directory, name, mode & 07777) < 0)
+        return -1;
+    int fd = openat(directory, name, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    if (fd < 0)
+        unlinkat(directory, name, AT_REMOVEDIR);
+    return fd;
+}
+
+void undo_create(int directory, const char *name, mode_t mode, int fd)
+{
+    Py_BEGIN_ALLOW_THREADS
+    unlinkat(directory, name, S_ISDIR(mode) ? AT_REMOVEDIR : 0);
+    close(fd);
+    Py_END_ALLOW_THREADS
+}
+
+/* Store the value of Tree.id_xattr_value. */
+static int store_id(PyObject *tree, int fd, PyObject *id, uint64_t inode)
+{
+    char value[ID_BYTES + 8];
+    PyObject *birth_time = borrow_attr(tree, s_birth_time);
+    if (birth_time == NULL || PyBytes_Size(id) != ID_BYTES)
+        return 0;
+    memcpy(value, PyBytes_AsString(id), ID_BYTES);
+    put_be(value + ID_BYTES, inode ^ PyLong_AsUnsignedLongLongMask(birth_time), 8);
+    int stored;
+    Py_BEGIN_ALLOW_THREADS
+    stored = fsetxattr(fd, "trusted.hasys.id", value, sizeof value, 0) == 0;
+    Py_END_ALLOW_THREADS
+    return stored;
+}
+
+PyObject *register_object(PyObject *tree, const OpenNode *parent, const char *name, PyObject *id, int fd,
+                          const struct stat *info)
+{
+    PyObject *node = !store_id(tree, fd, id, info->st_ino) ? NULL
+                   : PyObject_CallMethod(tree, "add_created", "OyKiOi", parent->node, name,
+                                         (unsigned long long)info->st_ino, (int)(info->st_mode >> 12), id, fd);
+    Py_XDECREF(node);
+    if (node != NULL && node != Py_None)
+        return node;
+    undo_create(parent->fd, name, info->st_mode, fd);
+    return NULL;
+}
+
+int open_entry(PyObject *tree, const OpenNode *parent, const char *name, OpenNode *result)
+{
+    struct stat info;
+    int found;
+    Py_BEGIN_ALLOW_THREADS
+    found = fstatat(parent->fd, name, &info, AT_SYMLINK_NOFOLLOW) == 0;
+    Py_END_ALLOW_THREADS
+    if (!found || (!S_ISDIR(info.st_mode) && info.st_nlink != 1))
+        return 0;
+    PyObject *node = find_by_number(borrow_attr(tree, s_nodes), info.st_ino);
+    if (node == NULL || borrow_attr(node, s_parent) != parent->node
+        || get_int_attr(node, s_lookups) + get_int_attr(node, s_refs) <= 0)
+        return 0;
+    PyObject *known_name = borrow_attr(node, s_name);
+    return known_name != NULL && PyBytes_Check(known_name) && strcmp(PyBytes_AsString(known_name), name) == 0
+           && succeeded(PyObject_CallMethodObjArgs(tree, s_get_or_assign_id, node, NULL))
+           && open_node(tree, node, result);
+}
+
+int remove_entry(PyObject *tree, const OpenNode *parent, const char *name, const OpenNode *entry)
+{
+    int removed;
+    Py_BEGIN_ALLOW_THREADS
+    removed = unlinkat(parent->fd, name, entry->kind == DIRECTORY ? AT_REMOVEDIR : 0) == 0;
+    Py_END_ALLOW_THREADS
+    if (!removed)
+        return 0;
+    return succeeded(PyObject_CallMethod(tree, "record_name_removed", "OOyO", entry->node, parent->node, name, Py_True))
+           && succeeded(PyObject_CallMethodObjArgs(tree, s_drop_if_unused, entry->node, NULL)) ? 1 : -1;
+}
