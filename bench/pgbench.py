@@ -37,7 +37,6 @@ def transaction_rate(directory: str, clients: int, seconds: int) -> float:
 
 
 def _run(program: str, *args: str) -> str:
-    result = subprocess.run(
-        [_BIN_DIR / program, *args], user=_USER, cwd="/", stdout=subprocess.PIPE, text=True, check=True
-    )
+    result = subprocess.run([_BIN_DIR / program, *args], user=_USER, cwd="/", capture_output=True, text=True)
+    assert result.returncode == 0, f"{program} failed: {result.stderr}"
     return result.stdout

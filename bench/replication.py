@@ -16,6 +16,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -108,7 +109,7 @@ def gluster_volume(root: Path, write_behind: bool) -> Iterator[str]:
         subprocess.run([*NICE_PREFIX, *client], check=True)
         while not os.path.ismount(root / "mnt"):
             time.sleep(0.1)
-        stack.callback(subprocess.run, ["umount", root / "mnt"], check=True)
+        stack.callback(subprocess.check_call, ["umount", str(root / "mnt")])
         yield str(root / "mnt")
 
 
@@ -187,7 +188,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = parser.parse_args(arguments)
     if IN_NAMESPACE_ENV not in os.environ:
         argv = ["unshare", "--net", "--mount", sys.executable, "-m", "bench.replication", *(arguments or sys.argv[1:])]
-        return subprocess.run(argv, env={**os.environ, IN_NAMESPACE_ENV: "1"}).returncode
+        os.execvpe(argv[0], argv, {**os.environ, IN_NAMESPACE_ENV: "1"})
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stop the servers
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["ip", "address", "add", f"{HOST_ADDRESS}/32", "dev", "lo"], check=True)
     results = {}
@@ -206,6 +208,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         for workload in select_workloads(GOAL_WORKLOADS if args.goals else WORKLOADS, args.only):
             with_peers = not args.goals or "MiB" in workload
             results[workload] = measure(workload, targets | peers if with_peers else targets, root, args.rounds)
+            ratios = results[workload]["ratio"].items()
+            print(workload, *(f"{name} {format_ratio(ratio)}" for name, ratio in ratios), sep=", ", file=sys.stderr)
     print(describe_host())
     print(format_results(results))
     if args.json:

@@ -64,7 +64,7 @@ class Replica:
         self.tree = Tree(os.open(path, os.O_RDONLY | os.O_DIRECTORY), exclude, ROOT_ID)
         self.tree.birth_time, self.tree._max_open = 12345, 12
         self.disk = DiskStore(self.tree, self.loop)
-        self.files: Any = FakeMetadataFiles(make_metadata_dir(), lambda _, callback: callback())  # type: ignore[arg-type]
+        self.files: Any = FakeMetadataFiles(make_metadata_dir(), lambda _, callback: callback())
         self.local = LocalReplica("n1", "a", self.disk, self.files, self.files)
         stack.callback(self._close)
 
@@ -165,7 +165,7 @@ class Active(Replica):
         limiter = CacheLimiter(context, self.loop)
         self.in_python: Counter[int] = Counter()
         for op, handler in (NamespaceHandlers(context, limiter).handlers | AttributeHandlers(context).handlers).items():
-            connection.handlers[op] = lambda *args, op=op, run=handler: (self.in_python.update([op]), run(*args))[1]  # type: ignore[misc]
+            connection.handlers[op] = lambda *args, op=op, run=handler: (self.in_python.update([op]), run(*args))[1]
         self._ready = connection.ready
         if fast:
             state = self.tree.nodes, self.disk.unsynced_files, primary, primary.stream, primary.pending
@@ -328,7 +328,7 @@ def test_damaged_frames_have_the_same_effects(tmp_path: Path, stack: ExitStack, 
             id not in standbys[0].tree.ids
         )
         attributes = Attributes(rng.choice((None, 0o4711)), rng.choice((None, 8)), None, None, 7, -(10**9) - 1)
-        message = rng.choice(
+        message: Any = rng.choice(
             (*unused, *unused, AttributesChanged(id, attributes), Removed(ROOT_ID, name, id), Forgotten(id))
         )
         body = b"".join(wire.pack(message, number))[13:]
