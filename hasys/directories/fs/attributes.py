@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import stat as modes
+from functools import partial
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.setid_bits import clear_setid_bits
@@ -27,6 +28,7 @@ from hasys.directories.protocol.storage_interfaces import Touched, TouchedRange
 from hasys.directories.storage.file_access_by_id import as_path
 
 _PRIVATE_XATTR_PREFIX = b"trusted.hasys."
+_CAPABILITY_XATTR = b"security.capability"
 
 
 class AttributeHandlers:
@@ -67,12 +69,14 @@ class AttributeHandlers:
                 os.chown(target, uid if valid & SetattrFlag.UID else -1, gid if valid & SetattrFlag.GID else -1)
             if valid & SetattrFlag.MODE:
                 os.chmod(target, modes.S_IMODE(mode))
+            atime = _setattr_time_ns(valid, SetattrFlag.ATIME, SetattrFlag.ATIME_NOW, atime_sec, atime_nsec)
+            mtime = _setattr_time_ns(valid, SetattrFlag.MTIME, SetattrFlag.MTIME_NOW, mtime_sec, mtime_nsec)
             if valid & SetattrFlag.SIZE:
+                if mtime is None and self._context.connection.write_back:  # Only the kernel changes the time.
+                    mtime = self._tree.stat(node).st_mtime_ns
                 os.truncate(target, size)
                 if valid & SetattrFlag.KILL_SUIDGID and isinstance(target, int):
                     clear_setid_bits(target, self._tree.get_or_assign_id(node), before)
-            atime = _setattr_time_ns(valid, SetattrFlag.ATIME, SetattrFlag.ATIME_NOW, atime_sec, atime_nsec)
-            mtime = _setattr_time_ns(valid, SetattrFlag.MTIME, SetattrFlag.MTIME_NOW, mtime_sec, mtime_nsec)
             if atime is not None or mtime is not None:
                 fs_syscalls.set_times(as_path(target), atime, mtime)
             after = self._tree.stat(node)
@@ -132,7 +136,12 @@ class AttributeHandlers:
             start = SETXATTR_EXT_IN.size
         name, _, rest = bytes(body[start:]).partition(b"\0")
         value = rest[:size]
-        self._change_xattr(unique, node_id, name, value, flags, bool(extra_flags & SETXATTR_ACL_KILL_SGID))
+        clear_setgid = bool(extra_flags & SETXATTR_ACL_KILL_SGID)
+        change = partial(self._change_xattr, unique, node_id, name, value, flags, clear_setgid)
+        if name == _CAPABILITY_XATTR:  # Writing back an earlier write would remove the capabilities again.
+            self._context.after_dirty_pages(unique, self._context.node(node_id), change)
+        else:
+            change()
 
     def remove_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle REMOVEXATTR. It fails with ENODATA if the attribute does not exist."""

@@ -107,10 +107,14 @@ class FileHandlers:
         )
 
     def seek(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
-        """Handle LSEEK: find the next data or the next hole."""
+        """Handle LSEEK: find the next data or the next hole. Dirty pages must not be taken for a hole."""
         _, offset, whence, _ = LSEEK_IN.unpack_from(body)
-        fd = self._tree.open(self._context.node(node_id))
-        self._context.connection.reply(unique, UINT64.pack(os.lseek(fd, offset, whence)))
+        node = self._context.node(node_id)
+
+        def reply() -> None:
+            self._context.connection.reply(unique, UINT64.pack(os.lseek(self._tree.open(node), offset, whence)))
+
+        self._context.after_dirty_pages(unique, node, reply)
 
     def fsync(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle FSYNC and FSYNCDIR on all required replicas."""
@@ -118,6 +122,8 @@ class FileHandlers:
         node = self._context.node(node_id)
         id = self._tree.get_or_assign_id(node)
         replicator = self._context.replicator_for_object(node)
+        if node.name is None and node.inner is None and self._context.connection.write_back:
+            replicator = self._context.replicator  # The fsync covers the removal and all earlier changes.
         replicator.flush(id, bool(flags & FSYNC_DATA_ONLY), partial(self._on_synced, unique))
 
     def _on_synced(self, unique: int, error: str) -> None:

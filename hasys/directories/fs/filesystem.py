@@ -10,11 +10,13 @@ from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.attributes import AttributeHandlers
 from hasys.directories.fs.directory_entry_requests import NamespaceHandlers
+from hasys.directories.fs.dirty_pages import DirtyPageFlusher
 from hasys.directories.fs.file_io import FileHandlers
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers, StableInodeNumbers
 from hasys.directories.fs.rename_requests import RenameHandlers
 from hasys.directories.fs.shared_fuse_handler_state import RequestContext
+from hasys.directories.fs.tree import FILE
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.fuse.mount import increase_read_ahead, mount
@@ -55,7 +57,9 @@ class FuseFileSystem:
         self.connection = FuseConnection(mount(path, root, name), self._on_unmounted, write_back)
         self.connection.on_initialized = partial(increase_read_ahead, path)
         inode_numbers = StableInodeNumbers(disk.tree, loop) if stable_inodes else LocalInodeNumbers(disk.tree)
-        context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers)
+        self._nodes = inode_numbers.nodes
+        self._flusher = DirtyPageFlusher(self.connection, loop) if write_back else None
+        context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers, self._flusher)
         cache_limiter = CacheLimiter(context, loop)
         for group in (
             NamespaceHandlers(context, cache_limiter),
@@ -80,6 +84,13 @@ class FuseFileSystem:
                 cache_limiter.check,
             ).ready
         loop.watch(self.connection.fd, ready)
+
+    def flush_dirty_pages(self, on_done: Callable[[], None]) -> None:
+        """Call ``on_done`` once the kernel has written back all files. It has none after a complete unmount."""
+        if self._flusher is None or self.connection.fd < 0:
+            on_done()
+        else:
+            self._flusher.flush([number for number, node in self._nodes.items() if node.kind == FILE], on_done)
 
     def close(self) -> None:
         """Close the FUSE connection. Every request that still waits for a reply fails."""

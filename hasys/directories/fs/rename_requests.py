@@ -64,6 +64,18 @@ class RenameHandlers:
         name, new_name, _ = bytes(names).split(b"\0", 2)
         source, target = _Name(context.node(node_id), name), _Name(context.node(target_node_id), new_name)
         context.refuse_reserved_name(*target)
+        proceed = partial(self._check_and_move, unique, source, target, flags)
+        if context.connection.write_back and (source.parent.inner is not None or self._exists(target)):
+            # As on ext4, a file that replaces another one must not be empty after a crash, even without an fsync.
+            context.after_dirty_pages(unique, self._tree.lookup(*source)[0], proceed)
+        else:
+            proceed()
+
+    def _exists(self, entry: _Name) -> bool:
+        return os.access(entry.name, os.F_OK, dir_fd=self._tree.open(entry.parent), follow_symlinks=False)
+
+    def _check_and_move(self, unique: int, source: _Name, target: _Name, flags: int) -> None:
+        context = self._context
         if source.parent.inner is not None or target.parent.inner is not None:
             node = self._check_boundary(source, target, flags)
             if flags == fs_syscalls.EXCHANGE:

@@ -8,9 +8,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeAlias
 
+from hasys.directories.fs.dirty_pages import DirtyPageFlusher
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers
 from hasys.directories.fs.syscalls import clamp_time
-from hasys.directories.fs.tree import RESERVED_NAMES, Node
+from hasys.directories.fs.tree import FILE, RESERVED_NAMES, Node
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.protocol import ROOT_NODE, encode_attr_reply, encode_entry_reply
 from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, ObjectId, XattrChanged
@@ -63,11 +64,12 @@ class RequestContext:
         connection: FuseConnection,
         on_disk_error: Callable[[str], bool],
         inode_numbers: LocalInodeNumbers | None = None,
+        flusher: DirtyPageFlusher | None = None,
     ) -> None:
         """Create the context for one mount.
 
         ``on_disk_error`` is called with each error of the local disk. If it returns True, another replica takes over
-        and the request gets no reply.
+        and the request gets no reply. Only a mount in write-back mode has a ``flusher``.
         """
         self.disk = disk
         self.tree = disk.tree
@@ -76,6 +78,7 @@ class RequestContext:
         self.replicator = replicator
         self._null_replicator = NullReplicator(disk)
         self._on_disk_error = on_disk_error
+        self._flusher = flusher
 
     def node(self, node_id: int) -> Node:
         """Return the node with this FUSE node ID. Raises ``OSError`` with ESTALE if there is none."""
@@ -114,6 +117,20 @@ class RequestContext:
         """Refuse a name that the mount hides. An object with that name would be unreachable, and not replicated."""
         if name in RESERVED_NAMES and parent is self.tree.root:
             raise OSError(errno.EPERM, "hidden")
+
+    def after_dirty_pages(self, unique: int, node: Node, proceed: Callable[[], None]) -> None:
+        """Continue a request once the underlying file has all earlier writes. An ``OSError`` becomes the reply."""
+
+        def on_flushed() -> None:
+            try:
+                proceed()
+            except OSError as error:
+                self.connection.refuse(unique, error.errno or errno.EIO)
+
+        if self._flusher is None or node.kind != FILE:
+            proceed()
+        else:
+            self._flusher.flush((self.number(node),), on_flushed)
 
     def log_apply_and_replicate(
         self,

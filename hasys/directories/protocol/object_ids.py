@@ -9,6 +9,7 @@ from __future__ import annotations
 from hasys.directories.protocol.changes import ObjectId
 
 _NONCE_BYTES = 4
+_PREFIX_BYTES = 4 + _NONCE_BYTES
 
 
 class IdGenerator:
@@ -27,6 +28,11 @@ class IdGenerator:
     def max_id(self) -> ObjectId:
         """Return the current upper bound: every later ID is greater, and no earlier one is."""
         return self._prefix + self._count.to_bytes(8, "big")
+
+
+def is_generated_after(id: ObjectId, earlier: ObjectId) -> bool:
+    """Return whether the primary that generated ``earlier`` generated ``id`` after it. ``earlier`` may be empty."""
+    return id > earlier and id[:_PREFIX_BYTES] == earlier[:_PREFIX_BYTES]
 
 
 def preexisting_id(random: bytes) -> ObjectId:

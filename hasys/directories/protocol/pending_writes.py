@@ -94,6 +94,18 @@ class PendingWrites:
         self.waiting.append((number, _already_answered))
         return reply()
 
+    def after_backlog(self, reply: Callback) -> None:
+        """Call ``reply`` once the required replicas have every change that was answered early."""
+        if self._trim_backlog():
+            self.waiting.append((self.waiting[-1][0], reply))
+        else:
+            reply()
+
+    def oldest_early_number(self) -> float:
+        """Return the sequence number of the oldest change in the backlog, or infinity if that is empty."""
+        backlog = self._trim_backlog()
+        return backlog[0][0] if backlog else inf
+
     def _trim_backlog(self) -> deque[tuple[int, int, float]]:
         """Remove the acknowledged changes from the backlog, and return it."""
         backlog = self._backlog
@@ -150,8 +162,16 @@ class PendingWrites:
     # ---- timeouts
 
     def tick(self, now: float) -> None:
-        """Advance the clock, and note when the oldest waiting change was first seen."""
+        """Advance the clock, and note when the oldest waiting change was first seen.
+
+        The timeout of an fsync does not run while the replicas work through the backlog before it. A replica that makes
+        no progress with the backlog exceeds the timeout of the oldest change instead.
+        """
         self._now = now
+        if (oldest := self.oldest_early_number()) != inf:
+            for number, flush in self.flushes.items():
+                if oldest < number and flush.synced_at != inf:
+                    flush.synced_at = now
         if self.waiting and self.waiting[0][0] != self._oldest[0]:
             self._oldest = (self.waiting[0][0], now)
 

@@ -21,8 +21,9 @@ from hasys.directories.protocol.environment_interfaces import Callback, InSyncSt
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
 from hasys.directories.protocol.pending_writes import PendingWrites
+from hasys.directories.protocol.removal_lookahead import RemovalLookahead
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
-from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched
+from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched, TouchedDirectory
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import Add, Begin, CopySet
 
@@ -92,6 +93,12 @@ class Primary:
         """The value of ``durable``, and the last time at which it changed or no change waited for the log."""
         self._awaiting_log: deque[tuple[int, Sequence[Touched], Callback]] = deque()
         """The changes whose log records are being written, each with the number of its append."""
+        self.logs_ahead = False
+        """Whether directories are logged ahead of a recursive removal. Only write-back mode gains much from that."""
+        self._lookahead = RemovalLookahead(replica.objects)
+        self._replicated_id = b""
+        self._id_sample = (0, b"")
+        """A sequence number and the newest object ID at that time."""
         self._on_stopped: Callback | None = None
         self._handover_node = ""
         self._handover_requested = False
@@ -267,6 +274,17 @@ class Primary:
         """The number of changes so far."""
         return self.stream.number
 
+    def newest_replicated_id(self) -> ObjectId:
+        """Return an ID such that no object up to it was answered early and is still missing on a required replica.
+
+        Under load, the result is the newest ID at the time of an earlier call.
+        """
+        oldest, (number, id) = self.pending.oldest_early_number(), self._id_sample
+        if oldest > number:
+            self._id_sample = self.stream.number, self._replicas.id_generator.max_id()
+            self._replicated_id = self._id_sample[1] if oldest > self.stream.number else id
+        return self._replicated_id
+
     def start_verification(self) -> None:
         """Compare all objects with the other replicas in the background. Differences are reported and then resynced."""
         self._replicas.start_verification()
@@ -299,6 +317,8 @@ class Primary:
         added = self.checkpoints.cover.add_unlogged_intents(touched, self._last_append)
         self.checkpoints.dirty = True
         records = intent_cache.build_records(self.replica.objects, added)
+        if self.logs_ahead and len(touched) == 1 and type(touched[0]) is TouchedDirectory:
+            records += tuple(self._lookahead.add_records(self.checkpoints.cover, records[0], self._last_append))
         self.stream.send(IntentRecords(records))
         self.replica.log.add(records, partial(self._on_log_append_durable, self._last_append))
 
@@ -351,11 +371,15 @@ class Primary:
         """Fsync an object locally and on every required replica, and then call ``reply``."""
         self.stream.number += 1
         number, named = self.stream.number, self.stream.locate(id)
-        self.pending.flush(number, reply, local_only=not named)
+        self.pending.flush(number, reply if named else partial(self._reply_after_backlog, reply), local_only=not named)
         if named:
             for peer in self.pending.needed:
                 self.stream.send_to_receiver(peer, Flush(id, data_only))
         self.replica.objects.fsync(id, data_only, partial(self.flushed, number))
+
+    def _reply_after_backlog(self, reply: Callable[[str], None], error: str) -> None:
+        """Reply to the fsync of an object without a name. No replica performs it, but it covers the earlier changes."""
+        self.pending.after_backlog(partial(reply, error))
 
     def flushed(self, number: int, error: str) -> None:
         """Handle the completion of a local fsync. ``error`` is empty on success."""

@@ -36,6 +36,8 @@ class Receiver:
         """Called with the primary's node before a resync replaces writes that this replica acknowledged alone."""
         self.on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None] = lambda _exclusions: None
         """Called before a primary is accepted, with the exclusions that it has announced. It may call :meth:`stop`."""
+        self.replicated_id = b""
+        """The ID after which the objects of this node's last primary may have reached no other replica, if any."""
         self._on_ended = on_ended
         self._session: ReceiverSession | None = None
         self._pending_session: ReceiverSession | None = None

@@ -78,6 +78,7 @@ class SessionOwner(Protocol):
 
     replica: LocalReplica
     async_receiver: AsyncReceiver | None
+    replicated_id: bytes
     on_backup: Callable[[Sequence[str]], None]
     on_divergence: Callable[[str], None]
     on_primary_exclusions: Callable[[Mapping[str, tuple[str, ...]]], None]
@@ -381,7 +382,7 @@ class ReceiverSession:
         preserve_all, timeline = self._decide_if_resync_preserves_all(message)
         if self._diverged_from:
             self._owner.on_divergence(self._diverged_from)
-        self._resync = ResyncReceiver(self._objects, self.located, preserve_all)
+        self._resync = ResyncReceiver(self._objects, self.located, preserve_all, self._owner.replicated_id)
         on_stored = self._pause_until_callback()
         metadata = replace(metadata_store.metadata, joining=True, line=timeline)
         if message.full:

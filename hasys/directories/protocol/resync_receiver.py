@@ -9,6 +9,7 @@ then superseded that version or never acknowledged it. Every other version is pr
 * all of them, if the replica has diverged from the primary or shares no checkpoint with it;
 * mismatched files, and the entries of mismatched directories (see
   :mod:`hasys.directories.protocol.verification_mismatches`);
+* objects that this node created in write-back mode and that the primary may never have received;
 * objects without an ID, because replication did not create them;
 * objects that are or contain excluded files, because no other node has those.
 
@@ -43,7 +44,7 @@ from hasys.directories.protocol.changes import (
 )
 from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, PutObject
-from hasys.directories.protocol.object_ids import preexisting_id
+from hasys.directories.protocol.object_ids import is_generated_after, preexisting_id
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
 from hasys.directories.protocol.sparse import nonzero_page_runs
 from hasys.directories.protocol.storage_interfaces import (
@@ -154,8 +155,14 @@ class _ListingCursor:
 class ResyncReceiver:
     """Brings a replica from any state to the state that the primary describes."""
 
-    def __init__(self, objects: ObjectStore, located: LocatedObjects, preserve_all: bool) -> None:
-        """Read the staging directory. With ``preserve_all``, no version of any file on this replica may be lost."""
+    def __init__(
+        self, objects: ObjectStore, located: LocatedObjects, preserve_all: bool, replicated_id: ObjectId = b""
+    ) -> None:
+        """Read the staging directory. With ``preserve_all``, no version of any file on this replica may be lost.
+
+        For ``replicated_id``, see :attr:`hasys.directories.protocol.receiver.Receiver.replicated_id`.
+        """
+        self._replicated_id = replicated_id
         self._objects = objects
         self._located = located
         self._preserve_all = preserve_all
@@ -248,7 +255,12 @@ class ResyncReceiver:
         # The name records the decision, because a resync that follows a crash no longer knows the parent directory.
         is_backup = preserve or (
             not self._preserve_all
-            and (parent in self._mismatched or self._needs_backup(id) or self._objects.contains_excluded(parent, name))
+            and (
+                parent in self._mismatched
+                or self._needs_backup(id)
+                or is_generated_after(id, self._replicated_id)
+                or self._objects.contains_excluded(parent, name)
+            )
         )
         staged_name = self._unused_staged_name(name, is_backup)
         if is_backup or self._preserve_all:

@@ -25,6 +25,7 @@ from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.worker.agent_channel import AgentChannel
 from hasys.directories.worker.exclusion_overrides import exclusions_of
 from hasys.directories.worker.peer_connections import ConnectError, TlsLink, dial
+from hasys.directories.worker.replicated_id_file import ReplicatedIdFile
 from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, estimate_tree_size
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
 from hasys.model.coded_messages import concat, msg
@@ -51,6 +52,7 @@ class PrimaryRole:
         agent: AgentChannel,
         exit_process: Callable[[int, str], None],
         on_state_changed: Callable[[], None],
+        replicated_id_file: ReplicatedIdFile,
     ) -> None:
         """Create the role. ``exit_process`` ends the process, and ``on_state_changed`` reports the status to the
         agent.
@@ -65,6 +67,7 @@ class PrimaryRole:
         self._agent = agent
         self._exit = exit_process
         self._on_state_changed = on_state_changed
+        self._replicated_id_file = replicated_id_file
         nodes, limits = (settings.node, *settings.peers), _replication_limits(settings)
         self._primary = Primary(
             opened.replica,
@@ -154,6 +157,8 @@ class PrimaryRole:
             )
             return
         self.role = Role.WRITING
+        self._primary.logs_ahead = bool(self.write_back)
+        self._store_replicated_id()
         for node in absent:
             self._primary.mark_node_dead(node)
         for node, peer in self.settings.peers.items():
@@ -175,6 +180,24 @@ class PrimaryRole:
             )
 
     def _on_unmount_done(self, error: str) -> None:
+        self._flush_mounts(list(self._file_systems.values()), partial(self._on_flushed_for_stop, error))
+
+    def _flush_mounts(self, file_systems: list[FuseFileSystem], on_done: Callable[[], None]) -> None:
+        """Call ``on_done`` once the required replicas have everything that was written to these mounts.
+
+        Files may be open in another mount namespace after the unmount, and the agent aborts a mount that stays busy.
+        """
+        if file_systems:
+            file_systems[0].flush_dirty_pages(partial(self._flush_mounts, file_systems[1:], on_done))
+        else:
+            self._primary.pending.after_backlog(partial(self._loop.call_soon, on_done))
+
+    def _store_replicated_id(self) -> None:
+        if self.write_back:
+            self._replicated_id_file.store(self._primary.newest_replicated_id())
+
+    def _on_flushed_for_stop(self, error: str) -> None:
+        self._store_replicated_id()
         self.error = error
         if error:
             self.role = Role.WRITING
@@ -307,6 +330,7 @@ class PrimaryRole:
     # ------------------------------------------------------------ scheduling
     def _tick(self) -> None:
         self._primary.tick(time.monotonic())
+        self._store_replicated_id()
         self._reconnect_and_adjust_rates()
         self._check_remote_lag()
         interval = self.settings.compare_every

@@ -37,6 +37,7 @@ from hasys.directories.worker.exclusion_overrides import (
 )
 from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSender, TlsLink, accept
 from hasys.directories.worker.primary_role import PrimaryRole
+from hasys.directories.worker.replicated_id_file import ReplicatedIdFile
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -75,6 +76,7 @@ class Worker:
         self._configured_directories: tuple[control_protocol.Directory, ...] = ()
         """The directories in the latest settings. The open replica may have others."""
         self._exclusion_overrides = take_overrides(run_dir, group)
+        self._replicated_id_file = ReplicatedIdFile(run_dir, group)
         self._layout_mismatch = False
         """Whether the primary has other directories than this replica."""
         self._mount_watcher = MountWatcher(self._loop, self._check_read_only_views)
@@ -346,6 +348,7 @@ class Worker:
         opened.write_tracker.record_read_only_mount_active()
         self._error = ""
         self._receiver = Receiver(opened.replica, self._on_incarnation_ended, opened.incoming_spool())
+        self._receiver.replicated_id = self._replicated_id_file.id
         self._receiver.on_backup = self._on_resync_backup_created
         self._receiver.on_divergence = self._report_divergence
         self._receiver.on_primary_exclusions = partial(self._exit_if_exclusions_differ, opened.settings)
@@ -492,7 +495,9 @@ class Worker:
         receiver.back_up_staged_objects()
         assert self._settings is not None
         self._scratch_layers.withdraw(self._settings.group)
-        self._primary = PrimaryRole(self._settings, opened, self._loop, self._agent, self._exit, self._report_state)
+        self._primary = PrimaryRole(
+            self._settings, opened, self._loop, self._agent, self._exit, self._report_state, self._replicated_id_file
+        )
         self._primary.begin(request)
 
     def _shut_down(self, handover_node: str = "") -> None:
