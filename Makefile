@@ -164,7 +164,7 @@ powercuts: $(STAMP)  ## suite: real stores on disks that lose unsynced writes (r
 kills: $(STAMP)  ## suite: killing real stores must lose no acknowledged write (long); ARGS="--times 1000"
 	@$(BIN)/python -m tests.chaos.kills $(ARGS)
 
-directories: $(STAMP)  ## suite: random faults of replicated directory workers (root, long); ARGS="--minutes 10 --seed 1 --nodes 3"
+directories: $(STAMP)  ## suite: random faults of replicated directory workers (root, long); ARGS="--minutes 10 --seed 1 --nodes 3 --write-back"
 	@$(BIN)/python -m tests.integration.directories.kernel.random $(ARGS)
 
 databases: $(STAMP)  ## suite: failovers and switchovers of real databases while a client writes (root, long); TIMES=20 MINUTES=60 SEED=1 SWITCHOVERS=500

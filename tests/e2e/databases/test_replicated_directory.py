@@ -21,7 +21,7 @@ FAULTS = ("power", "kill", "switchover", "cut", "freeze")
 
 @contextmanager
 def directory_database(
-    initialize: Callable[[Path], None], database: str, process: str, insert: str, query: Sequence[str]
+    initialize: Callable[[Path], None], database: str, process: str, insert: str, query: Sequence[str], write_mode: str
 ) -> Iterator[DatabaseHarness]:
     """Like :func:`tests.support.databases.harness.shared_disk_database`, but with a replicated directory."""
     with lab_or_skip() as lab:
@@ -45,7 +45,7 @@ def directory_database(
         cluster.apply(
             group_manifest("db")
             + "---\napiVersion: hasys/v1\nkind: ReplicatedDirectory\nmetadata: {name: disk, group: db}\n"
-            + f"spec: {{path: {mount_point}}}\n"
+            + f"spec: {{path: {mount_point}, writeMode: {write_mode}}}\n"
             + address_manifest(f"{VIP}/24", name="db-ip", group="db")
             + database.replace("{point}", str(mount_point))
         )
@@ -56,21 +56,25 @@ def directory_database(
 
 @proves("D2")
 @pytest.mark.timeout(3600)
+@pytest.mark.parametrize("write_mode", ["WriteThrough", "WriteBack"])
 @pytest.mark.skipif(not (postgresql.BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases")
-def test_d2_postgresql_in_a_replicated_directory_loses_no_acknowledged_commit() -> None:
+def test_d2_postgresql_in_a_replicated_directory_loses_no_acknowledged_commit(write_mode: str) -> None:
     connection = postgresql.CONNINFO
     insert = f'psql -qX "{connection}" -c "insert into t values ($n)"'
     query = ("psql", "-qXtA", connection, "-c", "select n from t")
-    with directory_database(postgresql.init_database, postgresql.MANIFEST, "postgres", insert, query) as harness:
+    with directory_database(
+        postgresql.init_database, postgresql.MANIFEST, "postgres", insert, query, write_mode
+    ) as harness:
         harness.run_faults(FAULTS)
 
 
 @proves("D2")
 @pytest.mark.timeout(3600)
+@pytest.mark.parametrize("write_mode", ["WriteThrough", "WriteBack"])
 @pytest.mark.skipif(not mariadb.MARIADBD.exists(), reason="needs MariaDB: make databases")
-def test_d2_mariadb_in_a_replicated_directory_loses_no_acknowledged_commit() -> None:
+def test_d2_mariadb_in_a_replicated_directory_loses_no_acknowledged_commit(write_mode: str) -> None:
     connection = f"--no-defaults -h {VIP} -u w --connect-timeout=2 d"
     insert = f'mariadb {connection} -e "insert into t values ($n)"'
     query = ("mariadb", *connection.split(), "-NBe", "select n from t")
-    with directory_database(mariadb.init_database, mariadb.MANIFEST, "mariadbd", insert, query) as harness:
+    with directory_database(mariadb.init_database, mariadb.MANIFEST, "mariadbd", insert, query, write_mode) as harness:
         harness.run_faults(FAULTS)

@@ -25,6 +25,13 @@ def test_offline_work_and_blackout_lose_no_data_of_any_workload() -> None:
 
 
 @pytest.mark.deep
+def test_directory_in_write_back_mode_loses_no_synced_data() -> None:
+    script = ("switchover", "power-loss", "stop-and-start", "partition", "compare", "delete-and-apply", "blackout")
+    with running_world(TOPOLOGIES["witness"], ["write-back"], print) as world:
+        assert run(world, seed=1, script=script, records=Path("out/lifecycle-write-back")) == len(script) + 1
+
+
+@pytest.mark.deep
 def test_dr_site_can_yield_although_it_has_the_only_complete_replicas() -> None:
     rng = Random(1)
     with running_world(TOPOLOGIES["dr-site"], ["directory", "postgresql"], print) as world:

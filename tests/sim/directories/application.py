@@ -37,8 +37,17 @@ class Application:
     """An application that performs a random file operation on each call of :meth:`act`."""
 
     def __init__(
-        self, rng: random.Random, primary: Primary, objects: FakeObjectStore, history: History, branch: Branch
+        self,
+        rng: random.Random,
+        primary: Primary,
+        objects: FakeObjectStore,
+        history: History,
+        branch: Branch,
+        write_back: bool = False,
     ) -> None:
+        self.write_back = primary.logs_ahead = write_back
+        self._unsynced: list[int] = []
+        """The changes that were answered in write-back mode. Only the next fsync guarantees them."""
         self.rng = rng
         self.primary = primary
         self.objects = objects
@@ -125,7 +134,10 @@ class Application:
         def on_confirmed(index: int) -> None:
             self.pending -= 1
             self._locked.difference_update(ids)
-            self.history.confirm(index)
+            if self.write_back:
+                self._unsynced.append(index)
+            else:
+                self.history.confirm(index)
 
         def apply_locally() -> None:
             try:
@@ -140,7 +152,8 @@ class Application:
                 return self.primary.resend_range(
                     change.id, change.offset, len(change.data), partial(on_confirmed, index)
                 )
-            return self.primary.after_change((change,), partial(on_confirmed, index))
+            after_change = self.primary.after_change_early if self.write_back else self.primary.after_change
+            return after_change((change,), partial(on_confirmed, index))
 
         self.primary.before_change(touched, apply_locally)
 
@@ -174,10 +187,15 @@ class Application:
         self._look_up(id)
         promised = self.history.latest_changes(self.branch, id)
         self.pending += 1
+        covered = tuple(self._unsynced)
 
         def on_flushed(error: str) -> None:
             self.pending -= 1
             if not error:
+                for index in covered:
+                    if index in self._unsynced:
+                        self._unsynced.remove(index)
+                        self.history.confirm(index)
                 self.history.confirm_sync(self.branch, promised)
 
         self.primary.flush(id, self.rng.random() < 0.5, on_flushed)

@@ -185,11 +185,15 @@ class TwoSiteWorld(World):
 
 
 def run_simulation(
-    seed: int, finish: Callable[[TwoSiteWorld], None] = TwoSiteWorld.settle, seconds: float = 40
+    seed: int,
+    finish: Callable[[TwoSiteWorld], None] = TwoSiteWorld.settle,
+    seconds: float = 40,
+    write_back: bool = False,
 ) -> TwoSiteWorld:
     """Run one random history of the primary site, and end it with ``finish``."""
     with skip_serialization() if seed % 4 else nullcontext():
         world = TwoSiteWorld(seed)
+        world.write_back = write_back
         try:
             world.run(seconds * (0.5 + world.rng.random()))
             finish(world)

@@ -57,6 +57,8 @@ SIZES = {
     "FINAL_PASS_BYTES": 4 * BLOCK_BYTES,
     "MAX_PENDING_COMPARES": 4,
     "MESSAGES_PER_STEP": 3,
+    "REQUEST_BYTES": BLOCK_BYTES,
+    "MAX_BACKLOG_BYTES": 20 * BLOCK_BYTES,
 }
 """Small values for the protocol's constants, so that even files of a few bytes have several extents and blocks."""
 
@@ -189,7 +191,7 @@ class Node:
         if branch is None:  # The primary started without the store.
             in_sync = self.world.store.copy_set.members.get(self.name) == self.incarnation
             branch = history.start_branch(cells(self.disk.tree), in_sync, self.name)
-        self.application = Application(self.world.rng, primary, objects, history, branch)
+        self.application = Application(self.world.rng, primary, objects, history, branch, self.world.write_back)
         self._tick(process, primary)
         self._run_application(process)
 
@@ -275,6 +277,10 @@ class World:
         """Whether the simulation restarts the group when no node serves it."""
         self.stops_old_primaries = True
         self.workload_enabled = True
+        self.write_back = False
+        """Whether applications that start from now on use write-back mode. A change counts as confirmed only when a
+        later fsync has returned.
+        """
         self.fault_rate = self.rng.choice((0.05, 0.15, 0.5))
         self.resync_interval = self.rng.choice((0.001, 0.001, 0.1))
         """The time between two pieces of a resync, in seconds."""

@@ -14,7 +14,7 @@ from hasys.lab.shell import LabError
 from tests.e2e.randomized.lifecycle.runner import run
 from tests.e2e.randomized.lifecycle.steps import STEPS
 from tests.e2e.randomized.lifecycle.topologies import TOPOLOGIES
-from tests.e2e.randomized.lifecycle.workloads import WORKLOADS
+from tests.e2e.randomized.lifecycle.workloads import VARIANTS, WORKLOADS
 from tests.e2e.randomized.lifecycle.world import running_world
 from tests.support.lab.mount_namespace import unshare_mounts
 
@@ -24,7 +24,7 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, help="of random steps, shared by the topologies; default 10")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--topology", choices=TOPOLOGIES, action="append", help="default: each in turn")
-    parser.add_argument("--data", choices=WORKLOADS, action="append", help="default: all at once")
+    parser.add_argument("--data", choices=WORKLOADS | VARIANTS, action="append", help="default: all but write-back")
     parser.add_argument("--steps", default="", help=f"run these first, in order: {', '.join(STEPS)}")
     options = parser.parse_args()
     script = [name for name in options.steps.split(",") if name]

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 from hasys.lab import database
 from hasys.lab.cluster import group_of
@@ -152,6 +152,7 @@ class Directory(_Files):
     """A file server on a replicated directory."""
 
     name, host, path = "directory", 101, "/srv"
+    options: ClassVar[dict[str, str]] = {}
 
     def prepare(self) -> None:
         for machine in map(self.cluster.machine, self.nodes):
@@ -161,12 +162,18 @@ class Directory(_Files):
         self._fill(self.on_disk("n1"))
 
     def resources(self, first_replica: str) -> list[dict[str, Any]]:
-        data = self._object("ReplicatedDirectory", "data", {"path": self.path, "firstCopy": first_replica})
-        return [data, self._service()]
+        spec = {"path": self.path, "firstCopy": first_replica, **self.options}
+        return [self._object("ReplicatedDirectory", "data", spec), self._service()]
 
     def on_disk(self, node: str) -> Path:
         """Return the replica of a node as a program sees it after a boot, before hasys has started."""
         return self.cluster.machine(node).disk / "srv"
+
+
+class WriteBackDirectory(Directory):
+    """The same in write-back mode. It takes the place of :class:`Directory`."""
+
+    options: ClassVar[dict[str, str]] = {"writeMode": "WriteBack"}
 
 
 class SharedDisk(_Files):
@@ -298,6 +305,8 @@ class PostgreSQL(Workload):
 
 
 WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (PostgreSQL, Directory, SharedDisk)}
+VARIANTS: dict[str, type[Workload]] = {"write-back": WriteBackDirectory}
+"""The workloads that run only on request, because each has the name and the address of one of the others."""
 
 
 def is_supported(workload: str, topology: Topology) -> bool:

@@ -14,7 +14,7 @@ from hasys.lab.cluster import group_of
 from hasys.lab.feed import Status
 from hasys.lab.shell import LabError
 from tests.e2e.randomized.lifecycle.topologies import Topology
-from tests.e2e.randomized.lifecycle.workloads import WORKLOADS, Workload, is_supported
+from tests.e2e.randomized.lifecycle.workloads import VARIANTS, WORKLOADS, Workload, is_supported
 from tests.support.lab.commands import CommandResult, run_hasys
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.manager import Manager
@@ -170,7 +170,7 @@ def running_world(topology: Topology, kinds: Sequence[str], log: Callable[[str],
             options=topology.options,
         )  # fmt: skip
         cluster.start()
-        workloads = [WORKLOADS[kind](cluster, topology) for kind in kinds if is_supported(kind, topology)]
+        workloads = [(WORKLOADS | VARIANTS)[kind](cluster, topology) for kind in kinds if is_supported(kind, topology)]
         for workload in workloads:
             workload.prepare()
         cluster.wait_ready(90)

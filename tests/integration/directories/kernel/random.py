@@ -1,9 +1,11 @@
 """Inject random faults into real workers under write load, and check that no acknowledged change is lost.
 
     python -m tests.integration.directories.kernel.random [--minutes 10] [--seed 1] [--nodes 2] [--only kill-writer]
+        [--write-back]
 
 In each round, several workloads change files while one fault is injected. Afterwards all replicas must be identical and
 match what the workloads expect. An operation that was in flight when the primary died may or may not have taken effect.
+In write-back mode, so may every operation since the last fsync, but only in the order in which they were made.
 """
 
 from __future__ import annotations
@@ -23,14 +25,19 @@ from pathlib import Path
 from tests.support.directories.environment import Environment, Node, create_environment
 
 Files = dict[str, bytes]
+_Step = tuple[Files, tuple[str, int, bytes]]
+"""The files before a call, and the name, offset and data of the last write."""
 WORKLOAD_COUNT = 3
 
 
 class Workload:
     """Changes its own directory one system call at a time and tracks the expected contents."""
 
-    def __init__(self, name: str, rng: random.Random) -> None:
+    def __init__(self, name: str, rng: random.Random, write_back: bool) -> None:
         self.name = name
+        self._write_back = write_back
+        self._unsynced: list[_Step] = []
+        """The calls whose effect a crash of the primary may undo, oldest first."""
         self.files: Files = {}
         self.pending: Files = {}
         """The expected files if the most recent call took effect."""
@@ -45,6 +52,8 @@ class Workload:
             directory.mkdir(exist_ok=True)
             while time.monotonic() < deadline:
                 self._step(directory)
+                if self._write_back:
+                    self._unsynced.append((self.files, self._last_write))
                 self.files = self.pending
                 self.calls += 1
         except OSError as e:
@@ -85,34 +94,39 @@ class Workload:
             os.pwrite(fd, data, offset)
             if rng.random() < 0.05:
                 os.fsync(fd)
+                self._unsynced.clear()
+                self.files = files
         finally:
             os.close(fd)
 
     def reload(self, root: Path) -> Files:
         """Read the files on disk, adopt them as the expected state, and return them."""
         directory = root / self.name
+        self._unsynced.clear()
         self.files = self.pending = (
             {path.name: path.read_bytes() for path in directory.iterdir()} if directory.exists() else {}
         )
         return self.files
 
-    def check(self, root: Path) -> None:
+    def check(self, root: Path, has_crashed: bool) -> None:
         """Assert that the files on disk match the expected state, and adopt them as the new one."""
         files, pending = self.files, self.pending
+        steps = [*(self._unsynced if has_crashed else ()), (files, self._last_write)]
         actual = self.reload(root)
-        if actual not in (files, pending) and actual != self._with_partial_write(files, actual):
+        if actual != pending and not any(actual in (step[0], _with_partial_write(step, actual)) for step in steps):
             differing = sorted(n for n in actual.keys() | files.keys() if actual.get(n) != files.get(n))
             details = [(n, *(_describe(state.get(n)) for state in (actual, files, pending))) for n in differing]
             raise AssertionError(f"{root}: confirmed changes are missing: {details}, under way: {self._last_write[:2]}")
 
-    def _with_partial_write(self, files: Files, actual: Files) -> Files:
-        """Return the expected files if the last write was applied only in part, which can happen on any disk."""
-        name, offset, data = self._last_write
-        old, current = files.get(name, b""), actual.get(name, b"")[offset:]
-        written = next(
-            (i for i, (a, b) in enumerate(zip(data, current, strict=False)) if a != b), min(len(data), len(current))
-        )
-        return {**files, name: old[:offset] + data[:written] + old[offset + written :]}
+
+def _with_partial_write(step: _Step, actual: Files) -> Files:
+    """Return the expected files if a write was applied only in part, which can happen on any disk."""
+    files, (name, offset, data) = step
+    old, current = files.get(name, b""), actual.get(name, b"")[offset:]
+    written = next(
+        (i for i, (a, b) in enumerate(zip(data, current, strict=False)) if a != b), min(len(data), len(current))
+    )
+    return {**files, name: old[:offset] + data[:written] + old[offset + written :]}
 
 
 def _describe(content: bytes | None) -> str:
@@ -130,6 +144,7 @@ class FaultRound:
     ) -> None:
         self.env, self.rng, self.primary = env, rng, primary
         self._threads = threads
+        self.has_primary_crashed = False
         self.may_lose_unsynced = False
         """Whether unsynced changes may be lost, because no other replica had them."""
         self.secondary = rng.choice([node for node in env.nodes if node is not primary])
@@ -164,6 +179,7 @@ class FaultRound:
     def _kill_primary(self) -> Node:
         """Kill the primary as a fence does: the workloads end before the underlying directory becomes visible."""
         self.primary.kill()
+        self.has_primary_crashed = True
         for program in self._threads:
             program.join()
         return self.primary
@@ -222,9 +238,9 @@ FAULTS: Mapping[str, Callable[[FaultRound], None]] = {
 }
 
 
-def run_rounds(env: Environment, rng: random.Random, only: str, deadline: float) -> int:
+def run_rounds(env: Environment, rng: random.Random, only: str, deadline: float, write_back: bool) -> int:
     """Run fault rounds until ``deadline``, and return how many passed."""
-    workloads = [Workload(f"p{number}", rng) for number in range(WORKLOAD_COUNT)]
+    workloads = [Workload(f"p{number}", rng, write_back) for number in range(WORKLOAD_COUNT)]
     primary, count = env.nodes[0], 0
     while time.monotonic() < deadline:
         fault = only or rng.choice(list(FAULTS))
@@ -244,7 +260,7 @@ def run_rounds(env: Environment, rng: random.Random, only: str, deadline: float)
             if fault_round.may_lose_unsynced:
                 workload.reload(primary.path)
             else:
-                workload.check(primary.path)
+                workload.check(primary.path, fault_round.has_primary_crashed)
         env.wait_in_sync(*env.nodes)
         env.assert_identical()
         sys.stdout.write(f"{sum(workload.calls for workload in workloads)}\n")
@@ -259,18 +275,23 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=random.randrange(10**6))
     parser.add_argument("--nodes", type=int, default=2)
     parser.add_argument("--only", choices=FAULTS, default="")
+    parser.add_argument("--write-back", action="store_true")
     options = parser.parse_args()
     sys.stdout.write(f"seed {options.seed}\n")
     with (
         tempfile.TemporaryDirectory() as directory,
-        create_environment(Path(directory), options.nodes, loss_timeout=1.0) as env,
+        create_environment(
+            Path(directory), options.nodes, loss_timeout=1.0, write_back=("data",) if options.write_back else ()
+        ) as env,
     ):
         env.init_replica_set()
         for node in env.nodes:
             node.create_disk(200)
             node.start()
         env.nodes[0].promote()
-        count = run_rounds(env, random.Random(options.seed), options.only, time.monotonic() + options.minutes * 60)
+        count = run_rounds(
+            env, random.Random(options.seed), options.only, time.monotonic() + options.minutes * 60, options.write_back
+        )
     sys.stdout.write(f"{count} rounds held\n")
     return 0
 
