@@ -1,26 +1,36 @@
 """Measure the resource use of each process of an idle cluster.
 
-    python -m bench.idle [--seconds 60] [--telemetry] [--json FILE]
+    python -m bench.idle [--seconds 60] [--telemetry] [--floor] [--json FILE]
 
 Requires root. The lab has two nodes, a witness and one group with one virtual IP, and no client watches the cluster.
-With ``--telemetry``, each node exports metrics, which are scraped every 15 s.
+With ``--telemetry``, each node exports metrics, which are scraped every 15 s. With ``--floor``, the same
+measurement then runs on bare Python processes that only exchange the same messages (``bench.idle_floor``).
 
 CPU time (user and system) is read from /proc for each process, so other load on the machine affects it only through
-colder caches. Proportional memory counts shared pages once.
+colder caches. The three figures for memory differ in how they count a page that several processes share:
+
+- Resident memory counts it once for each process.
+- Proportional memory divides it among all processes of this host, including those of the lab's other machines.
+- Distinct memory counts it once for each machine. A server of its own needs this much.
 """
 
 from __future__ import annotations
 
 import argparse
+import compileall
 import json
+import mmap
 import os
 import sys
 import time
-from collections.abc import Sequence
+from array import array
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+import hasys
 from bench.failover import describe_host, format_table
+from bench.idle_floor import running_floor
 from hasys.lab.cluster import Cluster, address_manifest, group_manifest
 from hasys.lab.lab import Lab, missing
 
@@ -30,6 +40,8 @@ SCRAPE_INTERVAL_SECONDS = 15.0
 SCRAPE_SCRIPT = "import sys, urllib.request; urllib.request.urlopen(sys.argv[1], timeout=10).read()"
 SETTLE_SECONDS = 10.0
 """The time to wait after the cluster is stable, while connections are retried and caches fill."""
+_PAGE_PRESENT, _FRAME_MASK = 1 << 63, (1 << 55) - 1
+"""The parts of an entry in /proc/PID/pagemap."""
 
 
 @dataclass(frozen=True)
@@ -44,6 +56,8 @@ class ProcessCost:
     proportional_mb: float
     wakes_per_second: float
     """The rate of voluntary context switches, summed over all threads."""
+    distinct_mb: float
+    """The resident memory that the process does not share with an earlier process of its machine."""
 
 
 def cpu_ticks(pid: int) -> int:
@@ -73,30 +87,58 @@ def memory_mib(pid: int) -> tuple[float, float]:
     return sizes_kib["Rss"] / 1024, sizes_kib["Pss"] / 1024
 
 
+def resident_frames(pid: int) -> set[int]:
+    """Return the numbers of the physical pages that a process has mapped."""
+    frames: set[int] = set()
+    with open(f"/proc/{pid}/pagemap", "rb", buffering=0) as pagemap:
+        for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
+            addresses, permissions = line.split()[:2]
+            if "r" in permissions:
+                first, end = (int(address, 16) // mmap.PAGESIZE for address in addresses.split("-"))
+                entries = array("Q", os.pread(pagemap.fileno(), 8 * (end - first), 8 * first))
+                frames.update(entry & _FRAME_MASK for entry in entries if entry & _PAGE_PRESENT)
+    return frames
+
+
 def measure_processes(cluster: Cluster, seconds: float, scraped: Sequence[str] = ()) -> list[ProcessCost]:
     """Return the cost of every process of every member, while scraping the members in ``scraped``."""
-    pids = [
-        (name, role, pid) for name in cluster.members for role in ROLES for pid in cluster.machine(name).processes(role)
-    ]
-    before = {pid: (cpu_ticks(pid), count_wakeups(pid)) for _, _, pid in pids}
-    start = time.monotonic()
-    while (remaining := start + seconds - time.monotonic()) > 0:
+
+    def scrape() -> None:
         for name in scraped:
             url = f"http://{cluster.machine(name).address()}:7414/metrics"
             cluster.lab.client.run(sys.executable, "-c", SCRAPE_SCRIPT, url)
+
+    pids = [
+        (name, role, pid) for name in cluster.members for role in ROLES for pid in cluster.machine(name).processes(role)
+    ]
+    return measure_pids(pids, seconds, scrape)
+
+
+def measure_floor(seconds: float) -> list[ProcessCost]:
+    with running_floor() as pids:
+        time.sleep(SETTLE_SECONDS / 2)
+        return measure_pids([("floor", role, pid) for role, pid in pids.items()], seconds)
+
+
+def measure_pids(
+    pids: Sequence[tuple[str, str, int]], seconds: float, scrape: Callable[[], None] = lambda: None
+) -> list[ProcessCost]:
+    """Return the cost of each process, which is given by its machine, its role and its pid."""
+    before = {pid: (cpu_ticks(pid), count_wakeups(pid)) for _, _, pid in pids}
+    start = time.monotonic()
+    while (remaining := start + seconds - time.monotonic()) > 0:
+        scrape()
         time.sleep(min(remaining, SCRAPE_INTERVAL_SECONDS))
     elapsed = time.monotonic() - start
-    hertz = os.sysconf("SC_CLK_TCK")
-    return [
-        ProcessCost(
-            name,
-            role,
-            100 * (cpu_ticks(pid) - before[pid][0]) / hertz / elapsed,
-            *memory_mib(pid),
-            (count_wakeups(pid) - before[pid][1]) / elapsed,
-        )
-        for name, role, pid in pids
-    ]
+    after = {pid: (cpu_ticks(pid), count_wakeups(pid)) for _, _, pid in pids}
+    costs, counted = [], {name: set[int]() for name, _, _ in pids}
+    for name, role, pid in pids:
+        ticks, wakeups = (end - begin for begin, end in zip(before[pid], after[pid], strict=True))
+        frames = resident_frames(pid) - counted[name]
+        counted[name] |= frames
+        cpu_percent, distinct = 100 * ticks / os.sysconf("SC_CLK_TCK") / elapsed, len(frames) * mmap.PAGESIZE / 2**20
+        costs.append(ProcessCost(name, role, cpu_percent, *memory_mib(pid), wakeups / elapsed, distinct))
+    return costs
 
 
 def main() -> int:
@@ -104,6 +146,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="What an idle cluster costs.")
     parser.add_argument("--seconds", type=float, default=60.0)
     parser.add_argument("--telemetry", action="store_true")
+    parser.add_argument("--floor", action="store_true")
     parser.add_argument("--json", type=Path)
     options = parser.parse_args()
     missing_requirement = missing()
@@ -111,6 +154,7 @@ def main() -> int:
         print(f"bench/idle {missing_requirement}", file=sys.stderr)
         return 1
     host = describe_host()
+    compileall.compile_dir(Path(hasys.__file__).parent, quiet=2)  # An installed package has its bytecode.
     with Lab() as lab:
         cluster = Cluster(lab)
         exporting = cluster.nodes if options.telemetry else ()
@@ -125,6 +169,8 @@ def main() -> int:
         time.sleep(SETTLE_SECONDS)
         leader = cluster.status()["cluster"]["leader"]
         costs = measure_processes(cluster, options.seconds, exporting)
+    if options.floor:
+        costs += measure_floor(options.seconds)
     print(f"{host}\nActive {active}, leader {leader}, {options.seconds:g} s")
     rows = []
     for name in dict.fromkeys(c.machine for c in costs):
@@ -136,13 +182,14 @@ def main() -> int:
             *sums,
             sum(c.proportional_mb for c in machine_costs),
             sum(c.wakes_per_second for c in machine_costs),
+            sum(c.distinct_mb for c in machine_costs),
         )
         rows += [
             [c.machine, c.role, f"{c.cpu_percent:.2f} %", f"{c.resident_mb:.0f} MB", f"{c.proportional_mb:.0f} MB",
-             f"{c.wakes_per_second:.0f}"]
+             f"{c.distinct_mb:.0f} MB", f"{c.wakes_per_second:.0f}"]
             for c in (*machine_costs, total)
         ]  # fmt: skip
-    print(format_table(("machine", "process", "of one core", "resident", "proportional", "wakes/s"), rows))
+    print(format_table(("machine", "process", "of one core", "resident", "proportional", "distinct", "wakes/s"), rows))
     if options.json:
         options.json.write_text(json.dumps({"machine": host, "costs": [asdict(c) for c in costs]}, indent=1) + "\n")
     return 0
