@@ -11,6 +11,7 @@ import logging
 import socket
 import ssl
 import struct
+from asyncio.sslproto import SSLProtocol
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -31,6 +32,8 @@ log = logging.getLogger(__name__)
 
 MAX_FRAME_BYTES = 8 * 1024 * 1024
 """Longer frames are refused without being read."""
+TLS_READ_BYTES = 64 * 1024
+"""Size of the read buffer of each connection, which holds four TLS records."""
 WRITE_LOW_BYTES, WRITE_HIGH_BYTES = 32 * 1024, 128 * 1024
 """Write buffer sizes at which bulk messages resume and pause. They bound what an urgent message can queue behind."""
 MAX_BULK_QUEUE_BYTES = 16 * 1024 * 1024
@@ -64,6 +67,14 @@ MAX_REFUSAL_BYTES = 1024
 """Maximum size of a ``Refusal`` frame."""
 REFUSAL_LINGER_SECONDS = 1.0
 """Time that a peer has to close the connection itself after it was told that it is not a member."""
+
+
+def limit_tls_read_buffers() -> None:
+    """Give the later TLS connections of this process a read buffer of :data:`TLS_READ_BYTES`.
+
+    asyncio allocates and fills 256 KiB for each connection, even for one that only sends, and has no option for it.
+    """
+    SSLProtocol.max_size = TLS_READ_BYTES
 
 
 class PeerRejected(Exception):

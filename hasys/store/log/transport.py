@@ -87,6 +87,7 @@ class Transport:
     # ------------------------------------------------------------ lifecycle
     async def start(self, shared_ports: SharedPorts | None = None) -> None:
         """Start listening and dialing. Raises :class:`ListenError`."""
+        connections.limit_tls_read_buffers()
         if shared_ports is not None:
             shared_ports.on_peer_connection = self._on_shared_port_connection
         else:
