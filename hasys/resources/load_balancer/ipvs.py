@@ -171,7 +171,10 @@ class KernelIpvs(Ipvs):
 
     async def preflight_error(self) -> str:
         """Return why this node cannot run a load balancer, or "" if it can. The module is not loaded."""
-        await to_thread.run_sync(late_libraries.load, "pyroute2")  # A takeover must not wait for this import.
+        try:
+            await to_thread.run_sync(late_libraries.load, "pyroute2")  # A takeover must not wait for this import.
+        except ImportError as e:
+            return str(e)
         available = _is_ipvs_module_loaded() or await self._modprobe("--dry-run", "ip_vs")
         return (
             ""
@@ -210,6 +213,8 @@ class KernelIpvs(Ipvs):
             return await to_thread.run_sync(partial(_call_with_client, function, *args))
         except OSError as e:
             raise TemporaryError(f"IPVS: {e.strerror or e}") from None
+        except ImportError as e:
+            raise TemporaryError(str(e)) from None
 
 
 def _is_ipvs_module_loaded() -> bool:
