@@ -62,6 +62,7 @@ def test_member_keeps_its_leader_while_it_replays_a_membership_without_that_lead
     assert core.members_to_contact().names == ("n1", "n2", "n3", "n4")
     assert core.voters == ("n1", "n2", "n3")
 
+    core.advance(core.next_deadline())
     core.advance(2 * TIMING.election_max)
     assert core.members_to_contact().names == ("n1", "n2", "n3")
 
@@ -69,6 +70,7 @@ def test_member_keeps_its_leader_while_it_replays_a_membership_without_that_lead
 def test_joining_member_contacts_its_configured_members_until_the_log_names_it() -> None:
     core = open_core("n7", voters("n4", "n5", "n6", "n7"))
     replicate(core, "n4", voters("n1", "n2", "n3"))
+    core.advance(core.next_deadline())
     core.advance(2 * TIMING.election_max)  # The leader is lost, and no member of the replayed membership is left.
     assert core.leader is None
     assert {"n4", "n5", "n6"} <= set(core.members_to_contact().names)

@@ -37,6 +37,15 @@ from hasys.store.raft.progress import FollowerProgress, ProgressTracker
 from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
 
+MAX_UNANSWERED_ROUNDS = 3
+"""The number of heartbeat rounds that fit into ``leader_fallback`` with every valid timing."""
+HUNG_DISK_SECONDS = 1.0
+"""The shortest disk job after which a leader transfers its leadership, even if the TTL is shorter.
+
+A busy disk takes longer than a short TTL now and then. The other members often share that disk or its load, so the
+election would be slow too, and the leases would expire during it.
+"""
+
 
 class RaftCore(RaftState):
     """The Raft protocol of one member. It must not be used after :class:`SafetyViolation` or any other exception."""
@@ -101,10 +110,14 @@ class RaftCore(RaftState):
     def _set_time_and_check_quorum(self, now: float) -> None:
         """Set the current time, and step down if no majority has responded for too long.
 
-        Every entry point calls this first, so that a leader whose process has stalled never acts on an outdated role.
+        Every entry point calls this first, so that a leader does not act on an outdated role after a long stall. After
+        a short stall, the followers were silent only because they were not asked, so the leader first sends the
+        heartbeats that it owes. Grants and reads do not depend on this, because each needs an acknowledged round.
         """
         self.now = now
-        if self.is_leader and self.tracker.time_since_quorum(now) > self.timing.leader_fallback:
+        if not self.is_leader or (silence := self.tracker.time_since_quorum(now)) <= self.timing.leader_fallback:
+            return
+        if silence > self.timing.suspicion_timeout or self.heartbeats.unanswered_rounds() >= MAX_UNANSWERED_ROUNDS:
             self.become_follower(self.term)
 
     # ------------------------------------------------------------ messages
@@ -218,7 +231,7 @@ class RaftCore(RaftState):
         """Do everything that is due: timers, replication, commit, apply, acknowledgements and compaction."""
         self._set_time_and_check_quorum(now)
         self.admission.query_peers_or_become_voter()
-        if not self.is_leader and now >= self.elections.deadline:
+        if not self.is_leader and self.elections.has_timed_out():
             self._on_election_timeout()
         if self.is_leader:
             self._run_leader_step()
@@ -236,7 +249,7 @@ class RaftCore(RaftState):
             self.elections.last_ack = self.now
         self.heartbeats.confirm_reads()
         self.replication.send()
-        self.transfer.advance(is_unfit=self._current_disk_job_duration() > self.timing.ttl)
+        self.transfer.advance(is_unfit=self._current_disk_job_duration() > max(self.timing.ttl, HUNG_DISK_SECONDS))
 
     def _on_election_timeout(self) -> None:
         if not self.is_electable:  # it cannot stand, but the leader may be a member that its log does not name yet
@@ -261,7 +274,7 @@ class RaftCore(RaftState):
             return self.heartbeats.next_round_at
         if self.admission.is_cluster_start_unknown():
             return self.admission.next_query_at
-        return self.elections.deadline
+        return self.elections.next_wakeup()
 
     # ------------------------------------------------------------ log
     def _append(self, command: bytes) -> int | None:

@@ -4,6 +4,7 @@ PySyncObj decides whether a candidate gets the vote. This module adds:
 
 - a pre-vote, so that a member that was partitioned does not disrupt a live leader;
 - fixed slots instead of random timeouts, so that two candidates do not collide;
+- a delay of the election if this member was paused itself, because the leader may have been paused with it;
 - refusal to vote while a leader is alive, which serves stability only;
 - counting each voter once, however many networks carry its response;
 - the ``silence`` in each vote, from which a new leader learns when earlier grants expire
@@ -44,6 +45,8 @@ class Elections:
         """Returns whether other voters should stand first, because this member would be a poorly reachable leader."""
         self.deadline = state.now + self._timeout(term=0)
         """The time at which this member may start an election or, if it is not electable, query the membership."""
+        self._pause_check_at: float | None = None
+        """When this member must be running for :attr:`deadline` to stand, or None if no check is pending."""
 
     # ------------------------------------------------------------ timers
     def _election_timeout_slot_width(self) -> float:
@@ -64,10 +67,28 @@ class Elections:
 
     def restart_timer(self) -> None:
         self.deadline = self._state.now + self._timeout(self._state.term)
+        self._pause_check_at = None
+
+    def next_wakeup(self) -> float:
+        """Return the latest time at which :meth:`has_timed_out` must be called."""
+        return self.deadline if self._pause_check_at is None else self._pause_check_at
+
+    def has_timed_out(self) -> bool:
+        """Return whether the election timeout has expired.
+
+        The last heartbeat interval of the leader's silence counts only while this member runs. A host pauses all of its
+        virtual machines at once, and afterwards the leader needs a moment to send a heartbeat. An election needs three
+        fsyncs in sequence, during which no lease is renewed.
+        """
+        if self._pause_check_at is not None and self._state.now >= self._pause_check_at:
+            self.deadline += self._state.now - self._pause_check_at
+            self._pause_check_at = None
+        return self._state.now >= self.deadline
 
     def postpone_own_election(self) -> None:
         """Give the other members at least one full election timeout from now."""
         self.deadline = max(self.deadline, self._state.now + self._timeout(self._state.term))
+        self._pause_check_at = None
 
     def time_since_leader(self) -> float:
         """Return the seconds since the last message from a leader."""
@@ -82,10 +103,11 @@ class Elections:
         self._leader_seen_at = self._state.now
         self._attempt = 0
         self.restart_timer()
+        self._pause_check_at = self._state.now + self._state.timing.election_min - self._state.timing.heartbeat
 
     def on_leader_process_exited(self) -> None:
         """Bring the election forward, because the leader's process has exited."""
-        self._leader_seen_at = NEVER
+        self._leader_seen_at, self._pause_check_at = NEVER, None
         soon = (
             self._state.now
             + AFTER_CLOSE_SECONDS

@@ -159,11 +159,16 @@ class Heartbeats:
         """Complete the reads that a majority has confirmed, and bring the next round forward if more are waiting."""
         if self.reads.is_empty:
             return
-        answered = self._tracker.highest_value_with_quorum(
-            self.round, (p.answered_round for p in self._tracker.admitted_voters())
-        )
-        if self.reads.on_round_acked(answered or 0):
+        if self.reads.on_round_acked(self._newest_answered_round()):
             self.next_round_at = self._state.now
+
+    def unanswered_rounds(self) -> int:
+        """Return the number of rounds that were sent after the newest one that a majority answered."""
+        return self.round - self._newest_answered_round()
+
+    def _newest_answered_round(self) -> int:
+        answered = (p.answered_round for p in self._tracker.admitted_voters())
+        return self._tracker.highest_value_with_quorum(self.round, answered) or 0
 
     def leadership_proof(self) -> LeadershipProof | None:
         """Return the proof of leadership needed to grant leases, from the newest heartbeat that a majority answered.

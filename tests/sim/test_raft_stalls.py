@@ -1,0 +1,63 @@
+"""Test that short pauses and a busy disk cause no election, which a short lease might not outlast."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.model.timing import PROFILES, Timing
+from tests.sim.test_raft_scenarios import SLACK_SECONDS, core_of, leader_of, start_cluster, wait_for_new_leader
+
+FASTEST = PROFILES["fastest"]
+LAN_TIMINGS = pytest.mark.parametrize("timing", [FASTEST, PROFILES["default"]], ids=["fastest", "default"])
+
+
+@LAN_TIMINGS
+@pytest.mark.parametrize("seed", range(3))
+def test_pause_of_all_members_causes_no_election(timing: Timing, seed: int) -> None:
+    """Virtual machines on one host pause together. The leader resumes last here, which is the worst order."""
+    world = start_cluster(seed=seed, timing=timing)
+    leader = leader_of(world)
+    term = core_of(world, leader).term
+    for percent in range(30, 62, 2):
+        world.run(timing.ttl * world.rng.uniform(0.5, 1))
+        for name in world.machines:
+            world.freeze(name, timing.ttl * percent / 100 + (timing.heartbeat / 2 if name == leader else 0))
+        world.run(timing.ttl)
+        assert (world.leader(), core_of(world, leader).term) == (leader, term), f"after {percent} % of the TTL"
+
+
+@LAN_TIMINGS
+@pytest.mark.parametrize("seed", range(5))
+def test_leader_that_fails_during_a_pause_is_replaced_in_one_election(timing: Timing, seed: int) -> None:
+    world = start_cluster(seed=seed, timing=timing)
+    old = leader_of(world)
+    term = core_of(world, old).term
+    world.crash(old, power=True)
+    for name in world.machines:
+        world.freeze(name, timing.ttl)
+    world.run(timing.ttl)
+    slots = timing.election_max - timing.election_min
+    assert wait_for_new_leader(world, old, 2.0) <= timing.heartbeat + slots + SLACK_SECONDS
+    assert core_of(world, leader_of(world)).term == term + 1
+
+
+@LAN_TIMINGS
+def test_leader_that_is_isolated_during_a_pause_steps_down(timing: Timing) -> None:
+    world = start_cluster(timing=timing)
+    old = leader_of(world)
+    world.isolate(old)
+    world.freeze(old, timing.leader_fallback)
+    world.run(timing.leader_fallback + 3.1 * timing.heartbeat)
+    assert not core_of(world, old).is_leader
+
+
+def test_busy_disks_do_not_move_the_leadership() -> None:
+    world = start_cluster(timing=FASTEST)
+    leader = leader_of(world)
+    term = core_of(world, leader).term
+    for name, machine in world.machines.items():
+        machine.disk_delay = (0.5, 0.9) if name == leader else (0.1, 0.3)
+    for _ in range(3):
+        world.write(leader)
+        world.run(1.5)
+    assert (world.leader(), core_of(world, leader).term) == (leader, term)
