@@ -61,3 +61,35 @@ def test_busy_disks_do_not_move_the_leadership() -> None:
         world.write(leader)
         world.run(1.5)
     assert (world.leader(), core_of(world, leader).term) == (leader, term)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_simultaneous_pre_votes_do_not_split_the_vote(seed: int) -> None:
+    """The timeout slots of a short lease are so narrow that a late timer falls into the next slot."""
+    world = start_cluster(seed=seed, timing=FASTEST)
+    old = leader_of(world)
+    term = core_of(world, old).term
+    world.delay = (0.001, 0.001)
+    world.crash(old, power=True)
+    survivors = [core_of(world, name) for name in world.machines if name != old]
+    world.run_until(lambda: all(core.next_deadline() == core.elections.deadline for core in survivors), 1.0)
+    for core in survivors:
+        world.freeze(core.name, FASTEST.election_min)
+    world.run(FASTEST.election_min)
+    assert wait_for_new_leader(world, old, 2.0) <= SLACK_SECONDS
+    assert core_of(world, leader_of(world)).term == term + 1
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_change_to_a_shorter_timing_causes_no_election(seed: int) -> None:
+    world = start_cluster(seed=seed, timing=PROFILES["wan"])
+    leader = leader_of(world)
+    term = core_of(world, leader).term
+    world.run(world.rng.uniform(0, 1))
+    command = world.write(leader)
+    world.run_until(lambda: command in world.acknowledged, 1.0)
+    for name in world.machines:
+        core_of(world, name).set_timing(FASTEST)
+    world.write(leader)
+    world.run(2.0)
+    assert (world.leader(), core_of(world, leader).term) == (leader, term)

@@ -397,7 +397,9 @@ class RaftCore(RaftState):
         self.transfer.begin(successor)
 
     def set_timing(self, timing: Timing) -> None:
+        """Switch to new timings. A heartbeat is brought forward, because the followers may soon expect it earlier."""
         self.timing = timing
+        self.heartbeats.next_round_at = min(self.heartbeats.next_round_at, self.now + timing.heartbeat)
 
     # ------------------------------------------------------------ queries
     def live_voters(self) -> frozenset[str]:

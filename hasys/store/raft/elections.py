@@ -3,7 +3,7 @@
 PySyncObj decides whether a candidate gets the vote. This module adds:
 
 - a pre-vote, so that a member that was partitioned does not disrupt a live leader;
-- fixed slots instead of random timeouts, so that two candidates do not collide;
+- fixed slots instead of random timeouts, so that two candidates do not collide, and a tie-break by name if they do;
 - a delay of the election if this member was paused itself, because the leader may have been paused with it;
 - refusal to vote while a leader is alive, which serves stability only;
 - counting each voter once, however many networks carry its response;
@@ -147,6 +147,10 @@ class Elections:
         journal, members = self._state.journal, self._state.members
         is_up_to_date = (request.last_term, request.last_index) >= (journal.last_term, journal.last_index)
         granted = not self.has_live_leader() and term >= self._state.term and is_up_to_date
+        # Two members whose requests cross would both stand and split the vote. Only the first attempt gives way,
+        # because the peer may be unable to win.
+        if granted and request.attempt != QUERY_ATTEMPT and self._attempt == 1 and peer < self._state.name:
+            self._pre_votes = set()
         response = pb.PreVoteAnswer(attempt=request.attempt, granted=granted)
         # The sender's membership may lack the leader. A log of an earlier term can miss a change however long it is.
         if members.changed_at and (request.last_index < members.changed_at or request.last_term < journal.last_term):
@@ -155,7 +159,8 @@ class Elections:
 
     def on_pre_vote_answer(self, peer: str, answer: pb.PreVoteAnswer, *, voting: bool) -> bool:
         """Count a pre-vote. Return True if a majority would vote for this member and no leader is alive."""
-        counts = voting and peer in self._state.voters and not self._state.is_leader
+        is_standing = self._state.name in self._pre_votes and not self._state.is_leader
+        counts = voting and peer in self._state.voters and is_standing
         if not answer.granted or answer.attempt == QUERY_ATTEMPT or answer.attempt != self._attempt or not counts:
             return False
         self._pre_votes.add(peer)
