@@ -13,6 +13,8 @@ class DeadlineTimer:
     def __init__(self, callback: Callable[[], None]) -> None:
         self._callback = callback
         self._timer: asyncio.TimerHandle | None = None
+        self.lateness = 0.0
+        """The seconds by which the timer last fired after its deadline."""
 
     def fire_no_later_than(self, deadline: float) -> None:
         """Fire no later than ``deadline`` on the loop's clock. An infinite deadline sets no timer."""
@@ -20,13 +22,13 @@ class DeadlineTimer:
             return
         self.cancel()
         if deadline < inf:
-            self._timer = asyncio.get_running_loop().call_at(deadline, self._fire)
+            self._timer = asyncio.get_running_loop().call_at(deadline, self._fire, deadline)
 
     def cancel(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _fire(self) -> None:
-        self._timer = None
+    def _fire(self, deadline: float) -> None:
+        self._timer, self.lateness = None, asyncio.get_running_loop().time() - deadline
         self._callback()

@@ -91,7 +91,7 @@ class RaftEngine:
         self._advance_scheduled = False
         self._cached_proof: tuple[LeadershipProof | None, ...] = ()
         """The leadership proof as of the last event. An empty tuple means that it must be recomputed."""
-        self._timer = DeadlineTimer(self._advance_core)
+        self._timer = DeadlineTimer(self._on_timer)
         self._failure: asyncio.Future[None] | None = None
         self._on_change: Listeners[[]] = Listeners()
         self._on_applied: Listeners[[int]] = Listeners()
@@ -388,6 +388,11 @@ class RaftEngine:
         if not self._advance_scheduled and self._core is not None:
             self._advance_scheduled = True
             asyncio.get_running_loop().call_soon(self._advance_core)
+
+    def _on_timer(self) -> None:
+        self._advance_core()
+        if self._timer.lateness > self._timing.leader_fallback / 2:
+            log.info("this process or its machine stalled for %.0f ms", self._timer.lateness * 1000)
 
     def _advance_core(self) -> None:
         """Let the core do what is due, then send its messages, start its disk job and set its timer."""
