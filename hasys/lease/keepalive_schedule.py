@@ -66,13 +66,15 @@ class KeepAliveSchedule:
         """Update the schedule for an accepted grant.
 
         While a group is withheld, the next keep-alive stays early, because the pushed grant for that group may be lost.
+        It also stays early after a grant that was half expired when it was issued, as after a pause of the leader.
         """
         self.leader = grant.leader
         if grant.keepalive > 0:
             self._interval = grant.keepalive
         if grant.seq == self._seq:
             self._unanswered = False
-            if (grant.probe or not grant.withheld) and self.next_at > now:  # keep an expedited one
+            is_complete = not grant.withheld and grant.age < grant.ttl / 2
+            if (grant.probe or is_complete) and self.next_at > now:  # keep an expedited one
                 self.next_at = self.sent[grant.nonce][0] + self._interval
             if grant.probe:
                 self.expedite(now)

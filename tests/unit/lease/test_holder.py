@@ -242,6 +242,12 @@ def test_withheld_group_doubles_keepalive_rate() -> None:
     assert holder.next_wakeup(10.01) == approx(10.0 + TIMING.retry)
 
 
+def test_half_expired_grant_doubles_keepalive_rate() -> None:
+    holder = make_holder()
+    holder.on_grant(grant_for(send_keepalive(holder, 10.0), age=0.6 * TIMING.ttl), 10.01)
+    assert holder.next_wakeup(10.01) == approx(10.0 + TIMING.retry)
+
+
 def test_missing_reply_halves_keepalive_period_until_next_reply() -> None:
     holder = make_holder()
     first = send_keepalive(holder, 10.0)
