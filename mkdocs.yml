@@ -72,6 +72,7 @@ nav:
           - guides/two-nodes-replace.md
           - guides/failure-detection.md
           - guides/switchover-clients.md
+          - guides/fastest-failover.md
           - guides/fencing.md
           - guides/networks.md
           - guides/bgp.md

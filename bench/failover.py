@@ -25,6 +25,7 @@ from tests.support.lab.etcd_cluster import EtcdLab
 PRODUCTS: dict[str, Callable[[Lab, Sequence[str]], FailoverProduct]] = {
     "hasys": lambda lab, timing: Hasys(lab, timing=timing),
     "hasys-fast": lambda lab, timing: Hasys(lab, "fast", timing),
+    "hasys-fastest": lambda lab, timing: Hasys(lab, "fastest", timing),
     "hasys-wan": lambda lab, timing: Hasys(lab, "wan", timing),
     "hasys-systemd": lambda lab, timing: Hasys(lab, timing=timing, systemd=True),
     "hasys-fast-systemd": lambda lab, timing: Hasys(lab, "fast", timing, systemd=True),

@@ -5,6 +5,6 @@ apiVersion: hasys/v1
 kind: Cluster
 metadata: {name: demo}                 # The name of this cluster. See "hasys get clusters".
 spec:
-  profile: default                     # Or fast, or wan. The profile supplies every omitted value.
+  profile: default                     # Or fast, fastest or wan. The profile supplies every omitted value.
   timing: {ttl: 1.2s}                  # A node that is unreachable for this long loses its lease.
   # detection: {interval: 1s, misses: 3}   # Instead of ttl: a node has failed after 3 s without a heartbeat.

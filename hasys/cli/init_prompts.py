@@ -338,7 +338,8 @@ def _prompt_timing_profile() -> str:
     print_message(
         msg(
             "init_prompt.profiles",
-            "Profiles: default (failover in about 1.1 s), fast (about 0.6 s, quiet networks), wan (distant sites).",
+            "Profiles: default (failover in about 1.1 s), fast (about 0.6 s, quiet networks), fastest (about 0.25 s, "
+            "machines that never pause), wan (distant sites).",
         )
     )
     return str(

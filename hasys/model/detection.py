@@ -103,17 +103,25 @@ class Detection:
         raise InvalidTiming(message, "detection")
 
     def _too_short_message(self, base: Timing, policy: str) -> str:
-        minimum, fastest = (format_seconds(detection_seconds(timing, policy)) for timing in (base, PROFILES["fast"]))
+        minimum, fast, fastest = (detection_seconds(t, policy) for t in (base, PROFILES["fast"], PROFILES["fastest"]))
         message = msg(
             "detection.too_short",
             "the detection time {detection} is shorter than the {minimum} that the timing profile needs; raise the "
             "interval or the number of misses",
             detection=str(self),
-            minimum=minimum,
+            minimum=format_seconds(minimum),
         )
-        if minimum != fastest:
+        if minimum > fast + _TOLERANCE_SECONDS:
             message += msg(
-                "detection.fast_profile_hint", ", or use the profile fast, which needs {minimum}", minimum=fastest
+                "detection.fast_profile_hint",
+                ", or use the profile fast, which needs {minimum}",
+                minimum=format_seconds(fast),
+            )
+        elif minimum > fastest + _TOLERANCE_SECONDS and not policy:
+            message += msg(
+                "detection.fastest_profile_hint",
+                ", or use the profile fastest, which needs {minimum}",
+                minimum=format_seconds(fastest),
             )
         return message
 

@@ -191,6 +191,7 @@ PROFILES: dict[str, Timing] = {
     # ttl, heartbeat, keepalive, leader_fallback, election_min, election_max, rtt, fsync, fence_budget
     "default": Timing(1.1, 0.14, 0.145, 0.43, 0.45, 0.57, 0.01, 0.02, 0.1),
     "fast": Timing(0.5, 0.04, 0.06, 0.13, 0.15, 0.24, 0.005, 0.01, 0.05),
+    "fastest": Timing(0.25, 0.024, 0.025, 0.105, 0.11, 0.134, 0.002, 0.01, 0.03),
     "wan": Timing(5.0, 0.4, 0.6, 1.4, 1.6, 2.6, 0.3, 0.1, 0.25),
 }
 """The named timing profiles. A cluster uses ``default`` unless another one is chosen at init.

@@ -5216,7 +5216,7 @@ class ClusterSpec(_message.Message):
     TIMING_FIELD_NUMBER: _builtins.int
     DETECTION_FIELD_NUMBER: _builtins.int
     profile: _builtins.str
-    """The timing profile: default, fast or wan."""
+    """The timing profile: default, fast, fastest or wan."""
     @_builtins.property
     def timing(self) -> Global___Timing:
         """Individual values that override those of the profile."""

@@ -36,6 +36,25 @@ def test_group_is_never_active_twice_with_default_timing() -> None:
         DefaultTimingSimulation(seed).run()
 
 
+class FastestTimingSimulation(LeaseSimulation):
+    """A history with the profile ``fastest``, whose TTL is close to the delays of the network and the kernel."""
+
+    def configure(self) -> None:
+        super().configure()
+        self.timing = PROFILES["fastest"]
+
+    def stop_seconds(self) -> float:
+        """Scale a graceful stop to the TTL, because the time for the recovery is counted in TTLs."""
+        return super().stop_seconds() * self.timing.ttl
+
+
+@proves("S1a")
+@pytest.mark.slow
+def test_group_is_never_active_twice_with_fastest_timing() -> None:
+    for seed in seed_range(2 * len(FAULT_PROFILES)):
+        FastestTimingSimulation(seed).run()
+
+
 @proves("S1a", "row-36")
 @pytest.mark.slow
 @pytest.mark.parametrize("mutation", SCRIPTS)

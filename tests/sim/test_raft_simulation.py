@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 import pytest
 
+from hasys.model.timing import PROFILES
 from tests.proofs import proves
 from tests.sim.raft_world import World
 from tests.sim.seeds import seed_range
@@ -124,6 +125,16 @@ def test_no_acknowledged_write_is_lost_and_no_term_has_two_leaders(
         world.settle()
         acknowledged += len(world.acknowledged)
     assert acknowledged > 100
+
+
+@proves("S2")
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [3, 5])
+def test_no_acknowledged_write_is_lost_with_the_profile_fastest(count: int) -> None:
+    for seed in seed_range(1):
+        world = World(count, 2000 + seed, PROFILES["fastest"])
+        run_history(world, 6.0, power=True)
+        world.settle()
 
 
 @pytest.mark.slow

@@ -43,7 +43,7 @@ options:
   profile:
     description: The timing profile of a new cluster.
     type: str
-    choices: [default, fast, wan]
+    choices: [default, fast, fastest, wan]
     default: default
   policy:
     description:
@@ -113,7 +113,7 @@ def main() -> None:
         argument_spec={
             "name": {"type": "str", "required": True},
             "members": {"type": "list", "elements": "dict", "required": True, "options": _MEMBER_SPEC},
-            "profile": {"type": "str", "choices": ["default", "fast", "wan"], "default": "default"},
+            "profile": {"type": "str", "choices": ["default", "fast", "fastest", "wan"], "default": "default"},
             "policy": {"type": "str", "choices": ["safe", "gateway", "arbiter", "alone-allowed"]},
             "router": {"type": "str"},
             "arbiter": {"type": "path"},

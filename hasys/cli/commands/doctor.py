@@ -32,6 +32,7 @@ from hasys.node.doctor.replication_port_lookup import replication_ports
 from hasys.node.doctor.router import check_configured_router
 from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
 from hasys.node.doctor.shared_witness import check_shared_witness
+from hasys.node.doctor.short_lease import check_short_lease
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
 from hasys.node.member_machine_verification import load_local_members
 from hasys.node.shared_witness.registry import Registry
@@ -184,6 +185,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield from _check_quarantine(config)
     yield from check_connectivity(config)
     yield from check_policy_change(config)
+    yield from check_short_lease(config)
     yield from check_configured_router(config)
     if config.me.runs_groups:
         yield host_checks.check_watchdog(config.watchdog)

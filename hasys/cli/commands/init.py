@@ -87,8 +87,8 @@ _POLICY_NOTICES = {
     "--profile",
     type=click.Choice(list(PROFILES)),
     show_default="default",
-    help="Timing profile: default (failover in about 1.1 s), fast (about 0.6 s, for quiet networks) or wan "
-    "(about 5 s, for slow networks).",
+    help="Timing profile: default (failover in about 1.1 s), fast (about 0.6 s, for quiet networks), fastest "
+    "(about 0.25 s, for small clusters whose machines never pause) or wan (about 5 s, for slow networks).",
 )
 @click.option(
     "--heartbeat-interval",

@@ -11,7 +11,7 @@ from hasys.api.schema.errors import Denied, Invalid, TooLarge
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.api.schema.protobuf_time_conversion import duration, timing_of
-from hasys.model.cluster_level import BASE_LEVEL
+from hasys.model.cluster_level import BASE_LEVEL, FAILOVER_OPTIONS
 from hasys.model.coded_messages import iter_coded_messages
 from hasys.model.errors import Conflict, NotFound
 from hasys.model.timing import PROFILES, Timing
@@ -57,6 +57,16 @@ async def test_all_timing_values_are_stored_so_other_versions_read_the_same(clus
         assert len(stored.spec.timing.ListFields()) == len(fields(Timing))
         assert timing_of(stored.spec) == timing_of(desired.cluster.spec)
         assert (await client.apply([desired])).results[0].action == "unchanged"
+
+
+async def test_profile_fastest_is_refused_while_a_member_may_not_know_its_name(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply([cluster_with_timing("fast")])
+    cluster.set_feature_level(FAILOVER_OPTIONS - 1)
+    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", level=FAILOVER_OPTIONS)):
+        await client.apply([cluster_with_timing("fastest")])
+    cluster.set_feature_level(FAILOVER_OPTIONS)
+    await client.apply([cluster_with_timing("fastest")])
 
 
 async def test_changing_only_profile_name_adopts_its_timing(cluster: Cluster) -> None:

@@ -59,6 +59,7 @@ def test_every_member_gets_etcd_endpoints_and_credentials(
         (("--etcd", "http://10.0.0.3:2379"), "etcd_options.tls_required"),
         (("--etcd", "10.0.0.1:2379"), "etcd_options.duplicate_server"),
         (("--profile", "fast"), "etcd_options.profile_unsupported"),
+        (("--profile", "fastest"), "etcd_options.profile_unsupported"),
         (("--policy", "safe"), "etcd_options.policy_unsupported"),
         (("--site", "n1=busan"), "etcd_options.sites_unsupported"),
         (("--etcd-key", "{ca}"), "etcd_options.invalid_key"),

@@ -167,7 +167,7 @@ def test_init_prompts_step_by_step_on_real_terminal(tmp_path: Path) -> None:
         (english("init_prompt.witness_name") + " [w]: ", ""),
         (english("init_prompt.address", name="w"), "240.0.0.3"),
         (english("init_prompt.second_address", name="w") + " [none]: ", ""),
-        ("(default, fast, wan) [default]: ", ""),
+        ("(default, fast, fastest, wan) [default]: ", ""),
         ("[none]: ", "240.0.0.100/24"),
         (english("init_prompt.group_name") + " [service]: ", ""),
         (english("init_prompt.output_directory") + " [/etc/hasys/shop]: ", "shop"),

@@ -425,7 +425,7 @@ def test_j4_replicated_database_needs_a_safe_quorum_mode_and_first_replica_in_gr
     assert fault.field == "spec.replication"
 
 
-@pytest.mark.parametrize(("profile", "refused"), [("fast", True), ("default", True), ("wan", False)])
+@pytest.mark.parametrize(("profile", "refused"), [("fastest", True), ("fast", True), ("default", True), ("wan", False)])
 def test_lease_must_outlast_election_on_etcd(profile: str, refused: bool) -> None:
     cluster = pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="demo"), spec=pb.ClusterSpec(profile=profile)))
     assert [fault.field for fault in check_ttl_for_etcd([group(), cluster])] == ["spec.timing.ttl"] * refused

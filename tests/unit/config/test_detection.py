@@ -87,6 +87,14 @@ def test_values_that_cannot_work_are_refused(
     assert has_message(str(refused.value), code, **arguments)
 
 
+@pytest.mark.parametrize(("profile", "hints"), [("default", ["fast"]), ("fast", ["fastest"]), ("fastest", [])])
+def test_too_short_detection_suggests_the_next_faster_profile(profile: str, hints: list[str]) -> None:
+    with pytest.raises(InvalidTiming) as refused:
+        Detection(0.05, 2).derive_timing(PROFILES[profile])
+    message = str(refused.value)
+    assert [name for name in ("fast", "fastest") if has_message(message, f"detection.{name}_profile_hint")] == hints
+
+
 def test_member_that_does_not_know_the_field_reads_the_same_timing() -> None:
     stored = applied(cluster_with(Detection(1, 3), agent_grace=30))
     stored.spec.ClearField("detection")

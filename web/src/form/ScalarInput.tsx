@@ -5,7 +5,7 @@ import { useFieldLabels } from './labels'
 import type { FieldData } from './manifests'
 import type { Field } from './schema'
 
-const TIMING_PROFILES = ['default', 'fast', 'wan']
+const TIMING_PROFILES = ['default', 'fast', 'fastest', 'wan']
 
 export interface InputProps {
   field: Field

@@ -40,7 +40,7 @@ argument_specs:
       hasys_profile:
         description: The timing profile of a new cluster.
         type: str
-        choices: [default, fast, wan]
+        choices: [default, fast, fastest, wan]
         default: default
       hasys_policy:
         description: The policy of a new two-node cluster for when one node cannot reach the other.
