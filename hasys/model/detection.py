@@ -60,6 +60,9 @@ class Detection:
         else:
             step = (ttl - base.fence_budget - commit_time) / 6.5
         step = min(step, PROFILES["wan"].keepalive)  # Clients and alerts expect no slower election than that of wan.
+        if base.ttl < PROFILES["fast"].ttl and 3.1 * step < base.election_min:
+            # The profile ``fastest`` has later election timeouts than these ratios give, and needs them.
+            return replace(base, ttl=round(ttl or self.seconds + commit_time + base.heartbeat, 4)).check_new_values()
         keepalive = min(step, self.interval)
         heartbeat = round(0.965 * keepalive, 4)
         return replace(

@@ -14,37 +14,14 @@ import pytest
 from hasys.model.timing import PROFILES, Timing
 from hasys.store.interfaces import ApplyResult
 from hasys.store.log.transport import PATH_TIMEOUT_SECONDS
-from hasys.store.raft.core import RaftCore
 from hasys.store.raft.leader import ALL_NETWORKS_SECONDS
 from hasys.store.raft.log import ProposalFailure
 from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2 as pb
 from tests.proofs import proves
+from tests.sim.raft_cluster import SLACK_SECONDS, core_of, leader_of, start_cluster, wait_for_new_leader
 from tests.sim.raft_world import TIMING, World
 from tests.support.messages import english, has_message
-
-SLACK_SECONDS = 0.03
-"""The time that a few messages and disk jobs take."""
-
-
-def start_cluster(count: int = 3, seed: int = 1, timing: Timing = TIMING) -> World:
-    """Return a cluster that has elected a leader and applied a first write on every member."""
-    world = World(count, seed, timing)
-    world.start_all()
-    world.settle()
-    return world
-
-
-def leader_of(world: World) -> str:
-    leader = world.leader()
-    assert leader is not None
-    return leader
-
-
-def core_of(world: World, name: str) -> RaftCore:
-    core = world.machines[name].core
-    assert core is not None
-    return core
 
 
 def followers(world: World) -> list[str]:
@@ -53,11 +30,6 @@ def followers(world: World) -> list[str]:
 
 def missing_voters(world: World, name: str) -> tuple[str, ...]:
     return core_of(world, name).admission.missing_voters(world.machines[name].to_local(world.now))
-
-
-def wait_for_new_leader(world: World, old: str, limit: float) -> float:
-    """Run until another member leads with a committed entry, and return the elapsed time."""
-    return world.run_until(lambda: world.leader() not in (None, old), limit)
 
 
 def write_latency(world: World, name: str, limit: float = 1.0) -> float:

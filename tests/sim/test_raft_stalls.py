@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.timing import PROFILES, Timing
-from tests.sim.test_raft_scenarios import SLACK_SECONDS, core_of, leader_of, start_cluster, wait_for_new_leader
+from tests.sim.raft_cluster import SLACK_SECONDS, core_of, leader_of, start_cluster, wait_for_new_leader
 
 FASTEST = PROFILES["fastest"]
 LAN_TIMINGS = pytest.mark.parametrize("timing", [FASTEST, PROFILES["default"]], ids=["fastest", "default"])
