@@ -156,7 +156,9 @@ class ManagedFile:
 
     def mark_as_written(self, content: bytes) -> None:
         """Record ``content`` as written by hasys, provided that the file still has that content."""
-        if self.read().content == content:
+        snapshot = self.read()
+        is_marked = snapshot.written_digest == digest(content) and snapshot.is_same_history
+        if snapshot.content == content and not is_marked:
             self._record_write(self.path, content)
 
     def _record_write(self, path: Path, content: bytes) -> None:
@@ -203,8 +205,12 @@ def _copy_ownership_and_acls(new: Path, old: Path, ownership: FileOwnership) -> 
         for name in (attribute for attribute in os.listxattr(old) if attribute != DIGEST_XATTR) if new != old else ():
             with suppress(OSError):  # This process may not be allowed to set it.
                 os.setxattr(new, name, os.getxattr(old, name))
-    os.chown(new, uid if ownership.uid is None else ownership.uid, gid if ownership.gid is None else ownership.gid)
-    os.chmod(new, mode if ownership.mode is None else ownership.mode)  # After chown, which clears mode bits.
+    owner = uid if ownership.uid is None else ownership.uid, gid if ownership.gid is None else ownership.gid
+    new_mode = mode if ownership.mode is None else ownership.mode
+    # In a replicated directory, even a change to the same value waits for the other nodes.
+    if new != old or (owner, new_mode) != ((uid, gid), mode):
+        os.chown(new, *owner)
+        os.chmod(new, new_mode)  # After chown, which clears mode bits.
 
 
 def _create_hard_link_backup(path: Path) -> Path:

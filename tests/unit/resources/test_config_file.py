@@ -332,3 +332,16 @@ async def test_second_edit_gets_own_quarantine_entry_despite_same_file_name(stor
         ids.add(entry.id)
         entry.location.unlink()
     assert len(ids) == 2, "deleting the old entry would delete the new edit"
+
+
+async def test_start_changes_nothing_in_a_file_that_is_current(
+    store: FakeStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """In a replicated directory, each change would wait for the other nodes."""
+    store.set_content("a\n")
+    await store.run_driver(1)
+    changes: list[object] = []
+    for call in ("chown", "chmod"):
+        monkeypatch.setattr(os, call, lambda *args: changes.append(args))
+    driver = await store.run_driver(2)
+    assert (driver.condition.state, changes) == (State.RUNNING, [])
