@@ -9,9 +9,11 @@ import argparse
 import fcntl
 import os
 import resource
+import socket
 import sys
 from pathlib import Path
 
+from hasys.directories.control_protocol import spare_socket_path
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.worker.process import Worker
 from hasys.util.files import ensure_private_directory
@@ -28,7 +30,10 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="hasys.directories")
     parser.add_argument("--run-dir", type=Path, required=True)
     parser.add_argument("--group", required=True)
+    parser.add_argument("--spare", action="store_true", help="wait until the agent activates this worker")
     args = parser.parse_args()
+    if args.spare and not _wait_for_activation(spare_socket_path(args.run_dir, args.group)):
+        return 0
     ensure_private_directory(args.run_dir / "directories")
     lock = os.open(args.run_dir / "directories" / f"{args.group}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -40,6 +45,16 @@ def main() -> int:
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     return Worker(args.run_dir, args.group).run()
+
+
+def _wait_for_activation(path: Path) -> bool:
+    """Report to the agent that this process has loaded, and return whether the agent then activates it."""
+    with socket.socket(socket.AF_UNIX) as agent:
+        try:
+            agent.connect(str(path))
+            return bool(agent.recv(1))
+        except OSError:
+            return False
 
 
 if __name__ == "__main__":

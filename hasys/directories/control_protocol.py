@@ -35,6 +35,11 @@ def handoff_socket_path(run_dir: Path, group: str) -> Path:
     return run_dir / "directories" / f"{group}.door"
 
 
+def spare_socket_path(run_dir: Path, group: str) -> Path:
+    """Return the path at which the agent listens for a worker that was started with ``--spare``."""
+    return run_dir / "directories" / f"{group}.next"
+
+
 def greeting(group: str) -> bytes:
     """Return the plain-text line with which a connecting worker names the group that it wants to reach."""
     return f"hasys directories 1 {group}\n".encode()

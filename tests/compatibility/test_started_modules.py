@@ -29,7 +29,7 @@ def module_output(*argv: str) -> str:
 @pytest.mark.parametrize(
     ("command", "accepted"),
     [
-        ("hasys.directories", "--run-dir --group"),
+        ("hasys.directories", "--run-dir --group --spare"),
         ("hasys.drill", "clone play inside remove --cgroup --folder --node --groups --last --systemd"),
         ("hasys.guard.unmount", "device point --number --seq --opened --kill"),
         ("hasys.cli.tell", "inventory monitor log"),

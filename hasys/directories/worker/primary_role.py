@@ -38,7 +38,9 @@ OUTDATED_SECONDS = 600.0
 TICK_SECONDS = 0.25
 APP_TIME_FACTOR = 2
 """A busy application gets this many times as much of the worker's time as resyncs do."""
-MIN_REDIAL_SECONDS, MAX_REDIAL_SECONDS = 0.1, 2.0
+MIN_REDIAL_SECONDS, MAX_REDIAL_SECONDS = 0.01, 2.0
+REDIAL_GROWTH = 1.3
+"""The delay grows slowly, because after a switchover all writes wait for the previous primary's next worker."""
 
 
 class PrimaryRole:
@@ -285,7 +287,7 @@ class PrimaryRole:
 
     def _schedule_redial(self, node: str) -> None:
         delay = self._redial_delays.get(node, MIN_REDIAL_SECONDS)
-        self._redial_delays[node] = min(2 * delay, MAX_REDIAL_SECONDS)
+        self._redial_delays[node] = min(REDIAL_GROWTH * delay, MAX_REDIAL_SECONDS)
         self._loop.call_later(delay, partial(self._redial, node))
 
     def _redial(self, node: str) -> None:

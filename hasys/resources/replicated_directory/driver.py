@@ -29,11 +29,16 @@ class WorkerHandle(Protocol):
 
     async def serve(self, name: str, epoch: int, on_status: Callable[[WorkerState | None, str], None]) -> str: ...
 
+    async def prepare_handover(self) -> None: ...
+
     async def close(self, name: str, *, force: bool) -> None: ...
 
 
 class ReplicatedDirectoryDriver(Driver):
     """The driver of a ReplicatedDirectory resource."""
+
+    supports_flush = True
+    flush_timeout = 2.0
 
     def __init__(
         self, context: DriverContext, spec: pb.ReplicatedDirectorySpec, paths: ServicePaths, worker: WorkerHandle
@@ -89,6 +94,9 @@ class ReplicatedDirectoryDriver(Driver):
                     node=self.context.instance.node,
                 ),
             )
+
+    async def flush(self) -> None:
+        await self._worker.prepare_handover()
 
     async def stop(self, *, force: bool) -> None:
         await self._worker.close(self.context.instance.name, force=force)

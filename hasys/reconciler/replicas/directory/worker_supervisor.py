@@ -32,6 +32,7 @@ from hasys.model.message_codes import SAME
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
+from hasys.reconciler.replicas.directory.spare_worker import SpareWorker
 from hasys.reconciler.replicas.directory.store_requests import StoreRequestHandler
 from hasys.resources.application.cgroup import REPLICAS_DIR, Cgroup
 from hasys.resources.application.output_files import pipe_path
@@ -178,9 +179,9 @@ async def _receive_worker_event(receiver: MemoryObjectReceiveStream[control_prot
 
 
 async def start_worker(
-    context: DirectoryContext, group: str, cgroup: Cgroup, paths: Mapping[str, Collection[str]]
+    context: DirectoryContext, group: str, cgroup: Cgroup, paths: Mapping[str, Collection[str]], spare: SpareWorker
 ) -> None:
-    """Start a worker and return when it accepts connections.
+    """Start a worker, or activate the spare one, and return when it accepts connections.
 
     ``paths`` maps each directory to its excluded paths. Raises ``TemporaryError``.
     """
@@ -197,15 +198,18 @@ async def start_worker(
         log_file = context.outputs.ensure_file(f"{REPLICA_GROUP_PREFIX}{group}", WORKER_NAME)
     except OSError as e:
         raise TemporaryError(f"{context.outputs.directory}: {e.strerror}") from None
-    process = await start(CommandSpec(worker_command(context.local.run_dir, group)), cgroup, pipe_path(log_file))
-    context.tasks.start_soon(process.wait)
+    if (process := await spare.activate(cgroup)) is None:
+        process = await start(CommandSpec(worker_command(context.local.run_dir, group)), cgroup, pipe_path(log_file))
+        context.tasks.start_soon(process.wait)
+    delay = 0.002
     with anyio.move_on_after(START_TIMEOUT_SECONDS):
         while not process.has_exited():
             try:
                 async with connect(context.local.run_dir, group):
                     return
             except WorkerGone:
-                await anyio.sleep(0.05)
+                await anyio.sleep(delay)
+                delay = min(1.5 * delay, 0.02)
     raise TemporaryError(
         msg("agent_directory.worker_start_failed", "the directory worker failed to start; see {path}", path=log_file)
     )
@@ -247,6 +251,7 @@ class WorkerSupervisor:
         """The role and generation for which ``_has_files`` and ``_owners`` were determined."""
         self._verification = ReplicaVerification(())
         self._freezer = ReplicaFreezer()
+        self._spare = SpareWorker(context, group, WORKER_NAME)
         self._requests = StoreRequestHandler(context, group, self.directories, self._has_stopped_writing)
 
     @property
@@ -318,6 +323,7 @@ class WorkerSupervisor:
     async def remove(self) -> None:
         """Stop the worker because this node no longer keeps a replica. The files remain."""
         state = self.state
+        self._spare.discard()
         await self.suspend_supervision()
         await self._kill_worker()
         self._requests.reconcile(state)
@@ -480,6 +486,12 @@ class WorkerSupervisor:
         with suppress(WorkerGone):
             await connection.send(control_protocol.Stop(target))
 
+    async def prepare_handover(self) -> None:
+        """Load the next worker if the group is moving to another node, which will wait for this replica."""
+        group = self._context.cache.groups.get(self.group)
+        if group is not None and group.status.assignment.node not in ("", self._context.local.node):
+            await self._spare.load()
+
     async def close(self, name: str, *, force: bool) -> None:
         """Release the directory of the resource ``name``, and stop the worker when the last one is released.
 
@@ -553,7 +565,7 @@ class WorkerSupervisor:
         """Start a worker if none is running, connect to it, and handle its messages until it exits."""
         if not Cgroup(self.cgroup).is_alive():
             paths = {directory.spec.path: tuple(directory.spec.exclude) for directory in self.directories()}
-            await start_worker(self._context, self.group, Cgroup(self.cgroup), paths)
+            await start_worker(self._context, self.group, Cgroup(self.cgroup), paths, self._spare)
         connection = connect(self._context.local.run_dir, self.group)
         async with connection as self._connection:
             await self._send_settings()
