@@ -435,6 +435,8 @@ class GroupReconciler:
             self._was_permitted or any(runner.adopted for runner in self._runners.values())
         )
         if is_waiting or not guard.is_permitted(self.name, self._epoch):
+            for runner in self._runners.values():
+                runner.warm_up()
             async with anyio.create_task_group() as tasks:  # Concurrently, so that addresses are added in one call.
                 for runner in self._runners.values():
                     if not (runner.resource.spec.after or runner.prepared or runner.started or runner.stopping):

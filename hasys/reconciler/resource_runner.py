@@ -46,6 +46,7 @@ class ResourceRunner:
         self._began_at = 0.0
         """The time at which the current start or stop began."""
         self._force = False
+        self._is_warmed_up = False
         self._tasks = tasks
         self._scope = anyio.CancelScope()
         self._idle = anyio.Event()
@@ -93,6 +94,18 @@ class ResourceRunner:
                 await self.driver.prepare()
             except HasysError as e:
                 log.info("%s: %s", self.resource.metadata.name, e)
+
+    def warm_up(self) -> None:
+        """Begin the driver's :meth:`~hasys.resources.driver.Driver.warm_up` in the background, at most once."""
+        if not (self._is_warmed_up or self.is_present):
+            self._is_warmed_up = True
+            self._tasks.start_soon(self._warm_up, self.driver)
+
+    async def _warm_up(self, driver: Driver) -> None:
+        try:
+            await driver.warm_up()
+        except (HasysError, OSError) as e:
+            log.info("%s: %s", self.resource.metadata.name, e)
 
     def start(self) -> None:
         """Start the driver, or start it again after it has given up."""

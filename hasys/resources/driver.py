@@ -220,12 +220,19 @@ class Driver(ABC):
         """
         return
 
+    async def warm_up(self) -> None:
+        """Do slow startup work that leaves nothing to stop, while the resource waits for its turn to start.
+
+        The call runs in the background, possibly beside :meth:`run`. A failure is harmless, because ``run`` repeats it.
+        """
+        return
+
     @abstractmethod
     async def run(self) -> None:
         """Start the resource and keep it running until cancelled. Return only after it has failed permanently."""
 
     async def flush(self) -> None:
-        """Write cached data to disk while the resource still serves, which shortens its stop.
+        """Do work that shortens a move while the resource still serves, such as writing cached data to disk.
 
         The call may take a long time and may be cancelled.
         """

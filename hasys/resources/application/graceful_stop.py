@@ -38,7 +38,7 @@ async def signal_and_wait_for_exit(cgroup: Cgroup, signum: int, timeout: float) 
                 with suppress(ProcessLookupError):
                     os.kill(pid, signum)
         await anyio.sleep(min(delay, remaining))
-        delay = min(delay * 2, 0.05)
+        delay = min(delay * 1.3, 0.05)
     return True
 
 

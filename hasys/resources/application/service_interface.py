@@ -122,6 +122,10 @@ class Service(ABC):
         self.on_change: Callable[[], None] = lambda: None
         """The callback that :meth:`wait_for_exit` calls when :attr:`status` changes."""
 
+    async def warm_up(self) -> None:
+        """Do slow work of the start in advance. Unlike the other methods, this one may run beside :meth:`start`."""
+        return
+
     @property
     def log_file(self) -> Path:
         """The output file, brought up to date with everything written so far."""

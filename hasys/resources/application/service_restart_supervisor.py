@@ -86,6 +86,9 @@ class SupervisedDriver(Driver):
     async def adopt(self) -> bool:
         return await self._service.adopt()
 
+    async def warm_up(self) -> None:
+        await self._service.warm_up()
+
     def can_take_over(self, previous: Driver) -> bool:
         return (
             isinstance(previous, SupervisedDriver)

@@ -103,6 +103,7 @@ class SystemdService(Service):
         """The risks that the last event reported."""
         self._needs_reload = False
         """Whether a drop-in was written that systemd may not have loaded."""
+        self._drop_in_lock = anyio.Lock()
 
     async def adopt(self) -> bool:
         if self._systemctl.availability_error() or not self.paths.is_record_current(self.paths.load_record()):
@@ -122,15 +123,31 @@ class SystemdService(Service):
 
     # ------------------------------------------------------------------------------------------------ start
 
-    async def start(self) -> None:
-        if refusal := await preflight_error(self._unit, self._systemctl):
-            raise PermanentError(refusal)
+    async def warm_up(self) -> None:
+        """Install the drop-in if the unit has not run here since the boot, because reloading systemd is slow."""
+        async with self._drop_in_lock:
+            if not (self._systemctl.runtime_dir / f"{self._unit}.d" / START_LINK).is_symlink():
+                status = await self._query_startable_unit()
+                if status["Id"] == self._unit:  # The link of an alias is elsewhere, and may be blocking starts.
+                    await self._install_drop_in(status, link_target=Path("/"))
+
+    async def _query_startable_unit(self) -> UnitStatus:
+        """Return the status of the unit. Raise ``PermanentError`` if the unit cannot run in a group on this node."""
+        if error := self._systemctl.availability_error():
+            raise PermanentError(error)
         status = await self._query_unit()
-        self._needs_reload |= not any(
-            path.endswith(f".d/{unit_checks_and_drop_in.DROP_IN_NAME}") for path in status.get_list("DropInPaths")
-        )
-        if await self._install_drop_in(status):
-            status = await self._query_unit()
+        if error := _find_obstacle(self._unit, status, self._systemctl):
+            raise PermanentError(error)
+        return status
+
+    async def start(self) -> None:
+        async with self._drop_in_lock:
+            status = await self._query_startable_unit()
+            self._needs_reload |= not any(
+                path.endswith(f".d/{unit_checks_and_drop_in.DROP_IN_NAME}") for path in status.get_list("DropInPaths")
+            )
+            if await self._install_drop_in(status):
+                status = await self._query_unit()
         if self._has_moved and status.is_active_or_pending and not self.paths.load_record():
             await self._kill_standby_instance()
             status = await self._query_unit()
@@ -209,8 +226,11 @@ class SystemdService(Service):
             return
         await self._systemctl.call("kill", "--signal=SIGKILL", "--", self._unit)
 
-    async def _install_drop_in(self, status: UnitStatus) -> bool:
-        """Write the drop-in and its link, and reload systemd if needed. Return whether systemd was reloaded."""
+    async def _install_drop_in(self, status: UnitStatus, link_target: Path | None = None) -> bool:
+        """Write the drop-in and its link, and reload systemd if needed. Return whether systemd was reloaded.
+
+        By default, the link points to the live agent.
+        """
         directory = self._systemctl.runtime_dir / f"{status['Id'] or self._unit}.d"
         file, legacy, link = (
             directory / unit_checks_and_drop_in.DROP_IN_NAME,
@@ -223,7 +243,7 @@ class SystemdService(Service):
         )
         try:
             directory.mkdir(parents=True, exist_ok=True)
-            _replace_symlink(link, self._systemctl.agent_sentinel)
+            _replace_symlink(link, link_target or self._systemctl.agent_sentinel)
             if not self._needs_reload and not legacy.exists() and file.exists() and file.read_text() == text:
                 return False
             self._needs_reload = True
@@ -358,10 +378,17 @@ class SystemdService(Service):
     # ------------------------------------------------------------------------------------------------ stop
 
     async def stop_gracefully(self) -> str:
+        return await self._run_stop_job(*await self._query_unit_and_node())
+
+    async def _query_unit_and_node(self) -> tuple[UnitStatus, bool]:
+        """Return the status of the unit, and whether the unit of this node is being stopped or is about to be."""
+        status, *nodes = await self._systemctl.show(self._unit, *filter(None, [self._systemctl.node_unit]))
+        return status, any(node.has_job and node["ActiveState"] in ("active", "deactivating") for node in nodes)
+
+    async def _run_stop_job(self, status: UnitStatus, is_node_stopping: bool) -> str:
         with anyio.move_on_after(self._stop_timeout):
-            status = await self._query_unit()
             stop_args: tuple[str, ...] = ("stop", "--")
-            if await self._is_node_unit_stopping():
+            if is_node_stopping:
                 # With normal ordering this job would wait for the node's unit to stop, which in turn waits for this
                 # job.
                 stop_args = ("stop", "--job-mode=ignore-dependencies", "--")
@@ -380,13 +407,6 @@ class SystemdService(Service):
             unit=self._unit,
             seconds=self._stop_timeout,
         )
-
-    async def _is_node_unit_stopping(self) -> bool:
-        """Return whether the unit of this node is being stopped or is about to be."""
-        if not self._systemctl.node_unit:
-            return False
-        node = (await self._systemctl.show(self._systemctl.node_unit))[0]
-        return node.has_job and node["ActiveState"] in ("active", "deactivating")
 
     async def stop(self, *, force: bool) -> str:
         error = ""
@@ -416,11 +436,11 @@ class SystemdService(Service):
 
     async def _stop_via_systemd(self, *, force: bool) -> str:
         error = ""
-        status = await self._query_unit()
+        status, is_node_stopping = await self._query_unit_and_node()
         if not (status.is_active_or_pending or status["TriggeredBy"]):
             return error
         if not force:
-            error = await self.stop_gracefully()
+            error = await self._run_stop_job(status, is_node_stopping)
         if (await self._query_unit()).is_active_or_pending:
             await self._systemctl.call("kill", "--signal=SIGKILL", "--", self._unit)
             with anyio.move_on_after(DEFAULT_GRACE_SECONDS):
@@ -435,7 +455,10 @@ async def preflight_error(unit: str, systemctl: Systemctl) -> str:
     """
     if error := systemctl.availability_error():
         return error
-    status = (await systemctl.show(unit))[0]
+    return _find_obstacle(unit, (await systemctl.show(unit))[0], systemctl)
+
+
+def _find_obstacle(unit: str, status: UnitStatus, systemctl: Systemctl) -> str:
     return unit_checks_and_drop_in.find_obstacle(unit, status, _generator_link(unit, status, systemctl))
 
 

@@ -372,3 +372,22 @@ async def test_group_that_is_moved_here_in_maintenance_starts(tmp_path: Path) ->
     with anyio.move_on_after(10):
         await harness.driver.run()
     assert harness.condition == (State.RUNNING, "")
+
+
+async def test_warm_up_reloads_systemd_so_that_the_start_need_not(tmp_path: Path) -> None:
+    harness = UnitHarness(tmp_path)
+    await harness.driver.warm_up()
+    assert harness.systemd.log == ["daemon-reload"]
+    assert harness.systemd.drop_in.with_name(START_LINK).readlink() == Path("/")
+    with anyio.move_on_after(10):
+        await harness.driver.run()
+    assert harness.systemd.log == ["daemon-reload", f"reset-failed -- {UNIT}", f"start -- {UNIT}"]
+
+
+async def test_warm_up_does_not_unblock_a_fenced_unit(tmp_path: Path) -> None:
+    harness = UnitHarness(tmp_path)
+    link = harness.systemd.drop_in.with_name(START_LINK)
+    link.parent.mkdir()
+    link.symlink_to(tmp_path / "dead-agent")
+    await harness.driver.warm_up()
+    assert (harness.systemd.log, link.readlink()) == ([], tmp_path / "dead-agent")
