@@ -1,5 +1,5 @@
 name: k3s
-version: "3"
+version: "4"
 title: {en: "K3s server with its state", ko: "K3s 서버와 모든 상태"}
 about:
   en: "Based on the K3s documentation; this module is untested. One server runs at a time, with embedded SQLite. Agents connect to the virtual IP; add it with --tls-san."

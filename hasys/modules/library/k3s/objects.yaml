@@ -16,6 +16,7 @@ spec:
   after: [<group>-data, <group>-ip]
   runsIn: [kubepods.slice, kubepods]  # For the systemd and cgroupfs drivers. Fencing kills the pods there.
   start: {command: [sh, -c, "sleep infinity &"]}
+  restart: {startTime: 0s}
   stop: {command: [sh, -c, <file:stop-pods.sh>, stop], timeout: 60s}
 ---
 apiVersion: hasys/v1

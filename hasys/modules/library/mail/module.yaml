@@ -1,5 +1,5 @@
 name: mail
-version: "2"
+version: "3"
 title: {en: "A mail server (Postfix with Dovecot)", ko: "메일 서버 (Postfix와 Dovecot)"}
 proven: true
 include: [storage, config, cloud, address-check]

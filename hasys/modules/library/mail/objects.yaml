@@ -27,7 +27,10 @@ spec: {path: <dovecot-config-folder>, exclude: <config-exclude>, firstCopy: <her
 apiVersion: hasys/v1
 kind: SystemdUnit
 metadata: {name: <group>-dovecot, group: <group>}
-spec: {unit: dovecot.service, after: [<group>-data, <group>-queue, <group>-config, <group>-dovecot-config, <group>-ip]}
+spec:
+  unit: dovecot.service
+  after: [<group>-data, <group>-queue, <group>-config, <group>-dovecot-config, <group>-ip]
+  restart: {startTime: 0s}            # Postfix need not wait, because it queues mail until Dovecot accepts it.
 ---
 apiVersion: hasys/v1
 kind: SystemdUnit

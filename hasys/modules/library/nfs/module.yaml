@@ -1,5 +1,5 @@
 name: nfs
-version: "3"
+version: "4"
 proven: true
 title: {en: NFS file server, ko: NFS 파일 서버}
 about:
