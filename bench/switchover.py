@@ -7,7 +7,8 @@ Requires root and the Debian packages of the module's test. ``--module all`` sel
 After the leader's decision the old node *prepares* the stop, while the service still runs. The *outage* lasts from the
 beginning of the first resource's stop until the last service has started and the address is up. The *service's share*
 is the time in which one of its programs was stopping or starting. systemd reports that time for a unit, and hasys's
-events do for an Application or a PostgreSQL server. Everything else is *hasys's share*.
+events do for the other kinds. For PostgreSQL, that includes the queries and store updates with which hasys promotes it.
+Everything else is *hasys's share*.
 
 During the switchovers of a web server, a client opens a connection every 10 ms, sends one request and never retries.
 """
@@ -42,6 +43,8 @@ Interval = tuple[float, float]
 REQUEST_PERIOD_SECONDS = 0.01
 REQUEST_TIMEOUT_SECONDS = 30.0
 WEB_SERVERS = ("nginx", "apache")
+_PROGRAM_KINDS = ("Command", "PostgreSQL", "Share")
+"""The kinds whose whole start and stop count for the service, because they consist of calls of its programs."""
 _POSTGRESQL_TEST = ModuleTest(
     write="true",
     kill="postgres",
@@ -184,9 +187,9 @@ def analyze(
     for event in events:
         resource, (begin, end) = resources.get(event["regarding"]["name"], {}), event_interval(event)
         kind = resource.get("kind")
-        if event["reason"] == "ResourceStopped" and kind in ("Application", "PostgreSQL"):
+        if event["reason"] == "ResourceStopped" and kind in ("Application", *_PROGRAM_KINDS):
             stops.append((begin, end))
-        elif event["reason"] == "ResourceStarted" and kind == "PostgreSQL":
+        elif event["reason"] == "ResourceStarted" and kind in _PROGRAM_KINDS:
             starts.append((begin, end))
         elif event["reason"] == "ResourceStarted" and kind == "Application":  # hasys then watched it for startTime.
             starts.append((begin, end - parse_seconds(resource["spec"]["restart"]["startTime"])))
