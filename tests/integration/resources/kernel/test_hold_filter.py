@@ -14,9 +14,10 @@ from hasys.guard.nft import Nft
 from hasys.resources.virtual_ip import hold_filter
 from hasys.resources.virtual_ip.busy_connections import Activity, read_activity
 from hasys.resources.virtual_ip.hold_filter import Hold, HoldFilter, HoldMode, hold_table_name
+from tests.proofs import proves
 from tests.support.lab.guard_rig import Namespace, until
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, proves("J9")]
 
 VIP4, VIP6, PORT = "192.0.2.100", "2001:db8::100", 80
 TCP_REPAIR = 19
