@@ -93,6 +93,7 @@ nav:
           - guides/postgresql-upgrade.md
           - guides/postgresql-layouts.md
           - guides/postgresql-two-nodes.md
+          - guides/kvm.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md
@@ -258,6 +259,7 @@ nav:
           - development/decisions/0057-connections-wait-during-a-move.md
           - development/decisions/0058-virtual-mac.md
           - development/decisions/0059-bgp-addresses.md
+          - development/decisions/0062-live-migration.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

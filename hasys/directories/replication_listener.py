@@ -2,14 +2,14 @@
 
 The agent listens for all groups. A client first sends one short plain-text line that names the group. The agent then
 passes the socket to that group's worker, which alone sees the rest of the traffic. The port therefore stays open when a
-worker exits.
+worker exits. The tunnels of migrating applications use the same port, with a greeting of their own.
 """
 
 from __future__ import annotations
 
 import re
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -18,8 +18,8 @@ from anyio.abc import TaskGroup
 
 from hasys.directories.control_protocol import handoff_socket_path
 
-_GREETING = re.compile(rb"hasys directories 1 ([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)\n")
-"""Matches the line that :func:`hasys.directories.control_protocol.greeting` produces."""
+_GREETING = re.compile(rb"hasys (directories|migration) 1 ([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)\n")
+"""Matches the line that :func:`hasys.directories.control_protocol.greeting` produces, or that of a tunnel."""
 MAX_GREETING_BYTES = 100
 GREETING_TIMEOUT_SECONDS = 5.0
 """The time that a client has to send the greeting."""
@@ -32,8 +32,10 @@ _FREEBIND = {socket.AF_INET: (socket.IPPROTO_IP, 15), socket.AF_INET6: (socket.I
 class ReplicationListener:
     """Runs in the agent, and passes incoming replication connections to the workers."""
 
-    def __init__(self, run_dir: Path) -> None:
+    def __init__(self, run_dir: Path, on_migration: Callable[[socket.socket, str], None] | None = None) -> None:
+        """Create the listener. ``on_migration`` gets a tunnel's socket, which is closed afterwards, and its group."""
         self._run_dir = run_dir
+        self._handlers = {"directories": self._pass_to_worker, "migration": on_migration}
         self._waiting = 0
 
     async def serve(self, addresses: Sequence[str], port: int) -> None:
@@ -66,9 +68,9 @@ class ReplicationListener:
         try:
             sock.setblocking(False)
             with sock, suppress(OSError), anyio.move_on_after(GREETING_TIMEOUT_SECONDS):
-                group = await _read_group_from_greeting(sock)
-                if group:
-                    self._pass_to_worker(sock, group)
+                protocol, group = await _read_greeting(sock)
+                if handler := self._handlers.get(protocol):
+                    handler(sock, group)
         finally:
             self._waiting -= 1
 
@@ -82,8 +84,8 @@ class ReplicationListener:
             socket.send_fds(channel, [b"1"], [sock.fileno()])
 
 
-async def _read_group_from_greeting(sock: socket.socket) -> str:
-    """Read the greeting and nothing beyond it. Return the group that it names, or an empty string if it is invalid."""
+async def _read_greeting(sock: socket.socket) -> tuple[str, str]:
+    """Read the greeting and nothing beyond it. Return its protocol and group, or empty strings if it is invalid."""
     line = b""
     while not line.endswith(b"\n"):
         await anyio.wait_readable(sock)
@@ -92,7 +94,7 @@ async def _read_group_from_greeting(sock: socket.socket) -> str:
         if not peeked or len(line) == MAX_GREETING_BYTES:
             break
     match = _GREETING.fullmatch(line)
-    return match[1].decode() if match else ""
+    return (match[1].decode(), match[2].decode()) if match else ("", "")
 
 
 def _listen(address: str, port: int) -> socket.socket:

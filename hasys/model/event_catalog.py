@@ -434,6 +434,21 @@ _REASONS = (
         advice="Increase the resource's stop timeout, or configure a stop command that terminates it.",
     ),
     EventReason(
+        "MigrationStarted", N, "{resource} is migrating from {node} to {cause}",
+        meaning="An application is transferring its state in a planned move. The old node serves meanwhile.",
+    ),
+    EventReason(
+        "MigrationSent", N, "{resource} was transferred from {node}: {cause}",
+        meaning="The application's send command succeeded. The application continues when the new node starts it.",
+        measures="the duration of the transfer",
+    ),
+    EventReason(
+        "MigrationFailed", W, "{resource} could not migrate from {node}: {cause}",
+        meaning="The move continues, but it interrupts the application for longer or restarts it.",
+        advice="Correct the cause before the next planned move. See `hasys docs kvm`.",
+        measures="the duration of the attempt",
+    ),
+    EventReason(
         "ResourceFailed", W, "{resource} failed on {node}: {cause}",
         meaning="The resource failed after its local restarts.",
         advice="Run `hasys describe` on the resource to see its exit status and output.",

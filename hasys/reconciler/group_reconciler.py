@@ -60,9 +60,9 @@ RELEASE_RETRY_SECONDS = 0.1
 
 
 class PreStopDiskFlush:
-    """Flushes a group's disks once before a graceful stop.
+    """Flushes a group's disks, and then migrates its applications, once before a graceful stop.
 
-    The service is still running then, so the flush does not add to the downtime of a move.
+    The service is still running then, so this work does not add to the downtime of a move.
     """
 
     def __init__(self, tasks: TaskGroup, wake: Callable[[], None]) -> None:
@@ -74,16 +74,21 @@ class PreStopDiskFlush:
         """Start the flush on the first call, and return whether it has finished."""
         if not self._is_started:
             self._is_started = True
+            drivers = list(drivers)
             disks = [driver for driver in drivers if driver.supports_flush]
-            self._is_done = not disks
-            if disks:
-                self._tasks.start_soon(self._flush, disks)
+            migrating = [driver for driver in drivers if driver.can_migrate]
+            self._is_done = not (disks or migrating)
+            if not self._is_done:
+                self._tasks.start_soon(self._flush, disks, migrating)
         return self._is_done
 
-    async def _flush(self, disks: list[Driver]) -> None:
-        with anyio.move_on_after(max(driver.flush_timeout for driver in disks)):
+    async def _flush(self, disks: list[Driver], migrating: list[Driver]) -> None:
+        with anyio.move_on_after(max((driver.flush_timeout for driver in disks), default=0)):
             for driver in disks:
                 await driver.flush()
+        async with anyio.create_task_group() as tasks:
+            for driver in migrating:
+                tasks.start_soon(driver.migrate)
         self._is_done = True
         self._wake()
 
@@ -234,6 +239,19 @@ class GroupReconciler:
         if desired.role is DesiredRole.HOLD:
             self._reporter.report_fenced(desired.epoch)
         return await self._tear_down_unassigned()
+
+    def claim_for_migration(self, name: str, epoch: int) -> Driver | None:
+        """Return the driver of a resource that waits for its start in ``epoch`` and that a fence covers, or None.
+
+        From then on the resource counts as present, so that a canceled move removes what it has received.
+        """
+        if epoch != self._epoch or self._was_permitted or not self._is_covered_by_fence_plan(name):
+            return None
+        runner = self._runners[name]
+        if runner.stopping:
+            return None
+        runner.prepared = True
+        return runner.driver
 
     def reannounce_addresses(self) -> None:
         """Announce the addresses that the group holds on this node to the network neighbors again."""

@@ -49,6 +49,7 @@ from hasys.reconciler.guard_report_forwarder import GuardReporter
 from hasys.reconciler.hasys_process_restarter import ProcessRestarter
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.membership_sender import StoreMembershipSender
+from hasys.reconciler.migration_tunnels import TunnelService
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.node_boot_hook import run_common_start
 from hasys.reconciler.node_context import NodeContext
@@ -353,6 +354,7 @@ class Agent:
                 get_netbios_address=partial(find_netbios_address, self.cache, config.name),
                 get_pooler_environment=partial(build_pooler_environment, self.cache, config.name, databases),
                 bgp=self.networks.bgp,
+                migration_tunnels=TunnelService(config, self.cache, self._groups, tasks, directories.accept_migrations),
             ).create,
             replicas=CompositeReplicaManager((databases, directories)),
             tasks=tasks,

@@ -238,6 +238,18 @@ class Driver(ABC):
         """
         return
 
+    @property
+    def can_migrate(self) -> bool:
+        """Whether :meth:`migrate` has work to do in the current move."""
+        return False
+
+    async def migrate(self) -> None:
+        """Transfer the state of the resource to the group's next node, before any resource of the group stops.
+
+        The call may overlap ``run`` and ``stop``. It limits its own duration, and reports a failure as an event.
+        """
+        return
+
     def can_take_over(self, previous: Driver) -> bool:
         """Return whether this driver, created from a changed spec, can replace ``previous`` without a stop."""
         return False

@@ -12,6 +12,7 @@ from hasys.model.coded_messages import msg
 from hasys.monitors.bgp_monitor import BgpMonitor
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, CompositeCgroup
+from hasys.resources.application.migration import MigrationTunnels
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.dns_name.driver import DnsTarget
@@ -120,6 +121,7 @@ class DriverFactory:
     get_pooler_environment: Callable[[pb.Pooler], PoolerEnvironment] = lambda pooler: PoolerEnvironment()
     """Return this node's view of a pooler's database and addresses."""
     bgp: BgpMonitor | None = None
+    migration_tunnels: MigrationTunnels | None = None
 
     def create(self, resource: Resource, context: DriverContext) -> Driver:
         """Return a new driver for ``resource``."""

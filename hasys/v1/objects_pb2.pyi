@@ -1924,6 +1924,7 @@ class ApplicationSpec(_message.Message):
     RESTART_FIELD_NUMBER: _builtins.int
     CHECK_INTERVAL_FIELD_NUMBER: _builtins.int
     RUNS_IN_FIELD_NUMBER: _builtins.int
+    MIGRATION_FIELD_NUMBER: _builtins.int
     on_start_failure: Global___OnFailure.ValueType
     @_builtins.property
     def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
@@ -1953,6 +1954,10 @@ class ApplicationSpec(_message.Message):
     def runs_in(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The control groups of a program that another manager (Docker, libvirt) runs, so that fencing can kill it there."""
 
+    @_builtins.property
+    def migration(self) -> Global___Migration:
+        """Transfers the state of the running program to the next node in a planned move."""
+
     def __init__(
         self,
         *,
@@ -1965,14 +1970,53 @@ class ApplicationSpec(_message.Message):
         restart: Global___Restart | None = ...,
         check_interval: _duration_pb2.Duration | None = ...,
         runs_in: _abc.Iterable[_builtins.str] | None = ...,
+        migration: Global___Migration | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["check_interval", b"check_interval", "restart", b"restart", "run", b"run", "start", b"start", "status", b"status", "stop", b"stop"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["check_interval", b"check_interval", "migration", b"migration", "restart", b"restart", "run", b"run", "start", b"start", "status", b"status", "stop", b"stop"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "check_interval", b"check_interval", "on_start_failure", b"on_start_failure", "restart", b"restart", "run", b"run", "runs_in", b"runs_in", "start", b"start", "status", b"status", "stop", b"stop"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "check_interval", b"check_interval", "migration", b"migration", "on_start_failure", b"on_start_failure", "restart", b"restart", "run", b"run", "runs_in", b"runs_in", "start", b"start", "status", b"status", "stop", b"stop"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ApplicationSpec: _TypeAlias = ApplicationSpec  # noqa: Y015
+
+@_typing.final
+class Migration(_message.Message):
+    """Defines the commands that transfer a running program, such as a virtual machine, before its group stops. Both run as
+    root, and hasys connects them through an encrypted tunnel.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SEND_FIELD_NUMBER: _builtins.int
+    RECEIVE_FIELD_NUMBER: _builtins.int
+    TIMEOUT_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def send(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Runs on the old node while the group still serves."""
+
+    @_builtins.property
+    def receive(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Runs on the new node first. What it starts must not serve or write data before the start script runs."""
+
+    @_builtins.property
+    def timeout(self) -> _duration_pb2.Duration:
+        """The limit for the whole transfer. It counts toward the group's stop timeout."""
+
+    def __init__(
+        self,
+        *,
+        send: _abc.Iterable[_builtins.str] | None = ...,
+        receive: _abc.Iterable[_builtins.str] | None = ...,
+        timeout: _duration_pb2.Duration | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["timeout", b"timeout"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["receive", b"receive", "send", b"send", "timeout", b"timeout"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Migration: _TypeAlias = Migration  # noqa: Y015
 
 @_typing.final
 class Run(_message.Message):

@@ -15,6 +15,7 @@ from dataclasses import replace
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.resources.application import stale_postmaster_pid_removal
 from hasys.resources.application.foreground import ForegroundService
+from hasys.resources.application.migration import MigrationTunnels, Migrator
 from hasys.resources.application.script_controlled_service import ScriptConfig, ScriptedService
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
@@ -25,32 +26,35 @@ log = logging.getLogger(__name__)
 
 
 def create_application_driver(
-    context: DriverContext, spec: pb.ApplicationSpec, paths: ServicePaths
+    context: DriverContext, spec: pb.ApplicationSpec, paths: ServicePaths, tunnels: MigrationTunnels | None = None
 ) -> SupervisedDriver:
-    """Return the driver for an Application, which is either a foreground process or a set of scripts."""
+    """Return the driver for an Application, which is either a foreground process or a set of scripts.
+
+    Without ``tunnels``, as in a drill, the application never migrates.
+    """
     if spec.HasField("run"):
         fingerprint = command_fingerprint(pb.ApplicationSpec(run=spec.run))
         return SupervisedDriver(
             context, ForegroundService(replace(paths, fingerprint=fingerprint), spec.run), spec.restart
         )
-    return _create_scripted_driver(context, spec, paths, (spec.start, spec.stop, spec.status))
+    service = _create_scripted_service(spec, paths, (spec.start, spec.stop, spec.status))
+    migrator = Migrator(context, service, spec.migration, tunnels) if tunnels and spec.HasField("migration") else None
+    return SupervisedDriver(context, service, spec.restart, migrator)
 
 
 def create_database_driver(context: DriverContext, spec: pb.DatabaseSpec, paths: ServicePaths) -> SupervisedDriver:
     """Return the driver for a Database."""
     start, stop, status = (_database_script(spec, action) for action in ("start", "stop", "status"))
-    return _create_scripted_driver(
-        context, spec, paths, (start, stop, status), cleanup=lambda: _remove_stale_pid_file(spec)
-    )
+    service = _create_scripted_service(spec, paths, (start, stop, status), cleanup=lambda: _remove_stale_pid_file(spec))
+    return SupervisedDriver(context, service, spec.restart)
 
 
-def _create_scripted_driver(
-    context: DriverContext,
+def _create_scripted_service(
     spec: pb.ApplicationSpec | pb.DatabaseSpec,
     paths: ServicePaths,
     scripts: tuple[pb.Script, pb.Script, pb.Script],
     cleanup: Callable[[], None] = lambda: None,
-) -> SupervisedDriver:
+) -> ScriptedService:
     start, stop, status = scripts
     config = ScriptConfig(
         start,
@@ -61,7 +65,7 @@ def _create_scripted_driver(
         cleanup,
     )
     fingerprint = command_fingerprint(pb.ApplicationSpec(start=start, stop=stop, status=status))
-    return SupervisedDriver(context, ScriptedService(replace(paths, fingerprint=fingerprint), config), spec.restart)
+    return ScriptedService(replace(paths, fingerprint=fingerprint), config)
 
 
 def _database_script(spec: pb.DatabaseSpec, action: str) -> pb.Script:

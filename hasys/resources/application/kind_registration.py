@@ -28,9 +28,10 @@ async def _preflight_database(resource: pb.Database, context: PreflightContext) 
 
 def _application_requirements(resource: pb.Application) -> Requirements:
     spec = resource.spec
+    transfers = [pb.Script(command=command) for command in (spec.migration.send, spec.migration.receive) if command]
     return Requirements(
         services=(Invocation.of(spec.run if spec.HasField("run") else spec.start),),
-        helpers=(Invocation.of(spec.stop), Invocation.of(spec.status)),
+        helpers=tuple(map(Invocation.of, (spec.stop, spec.status, *transfers))),
         cgroups=tuple(spec.runs_in),
     )
 
@@ -59,7 +60,7 @@ def _explain_not_drillable(resource: pb.Application | pb.Database) -> str:
 APPLICATION = Implementation(
     kind=application.KIND,
     create_driver=lambda resource, context, factory: create_application_driver(
-        context, resource.spec, factory.build_service_paths(context, resource.spec.runs_in)
+        context, resource.spec, factory.build_service_paths(context, resource.spec.runs_in), factory.migration_tunnels
     ),
     preflight=_preflight_application,
     requirements=_application_requirements,

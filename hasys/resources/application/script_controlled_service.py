@@ -36,6 +36,8 @@ MAX_POLL_SECONDS = 1.0
 """The longest interval between status checks of a service that is starting or stopping."""
 EXEC_FAILURE_CODES = (126, 127)
 """The exit statuses of a shell that could not run its command. They say nothing about the service."""
+RECEIVED = "received"
+"""The state in the runtime record while the cgroup holds an incoming migration, which has not been started."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +117,9 @@ class ScriptedService(Service):
         self.status = ServiceStatus()
 
     async def _run_start_script(self, deadline: float) -> None:
-        clean = await self._stop_leftover_processes()
+        record = self.paths.load_record()
+        is_received = record.get("script") == RECEIVED and self.paths.is_record_current(record)
+        clean = not is_received and await self._stop_leftover_processes()
         with anyio.move_on_after(CLEANUP_TIMEOUT_SECONDS):
             await to_thread.run_sync(self._config.cleanup, abandon_on_cancel=True)
         self.paths.save_record(script="starting")
@@ -246,7 +250,7 @@ class ScriptedService(Service):
 
     async def stop_gracefully(self) -> str:
         record = self.paths.load_record()
-        if self._config.stop is None or not record:
+        if self._config.stop is None or not record or record.get("script") == RECEIVED:
             return ""
         try:
             failure = await self._run_script(self._config.stop, "stop")

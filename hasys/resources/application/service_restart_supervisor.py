@@ -16,6 +16,7 @@ from hasys.resources import spec_defaults
 from hasys.resources.application import output_files
 from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
 from hasys.resources.application.escaped_processes import describe_escaped
+from hasys.resources.application.migration import Migrator, Move
 from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS
 from hasys.resources.application.service_interface import Service, ServiceExit, StartFailed
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
@@ -64,8 +65,11 @@ class RestartPolicy:
 class SupervisedDriver(Driver):
     """A driver that keeps a :class:`Service` running."""
 
-    def __init__(self, context: DriverContext, service: Service, restart: objects_pb2.Restart) -> None:
+    def __init__(
+        self, context: DriverContext, service: Service, restart: objects_pb2.Restart, migrator: Migrator | None = None
+    ) -> None:
         super().__init__(context)
+        self.migrator = migrator
         self._service = service
         self._service.on_change = self._update_condition_from_status
         self._start_time_passed = False
@@ -99,8 +103,25 @@ class SupervisedDriver(Driver):
         super().take_over(previous)
         if isinstance(previous, SupervisedDriver):
             self._service.take_over(previous._service)
+            if self.migrator and previous.migrator:
+                self.migrator.take_over(previous.migrator)
+
+    @property
+    def can_migrate(self) -> bool:
+        return self._find_move() is not None
+
+    def _find_move(self) -> Move | None:
+        is_healthy = self.condition.state in (State.RUNNING, State.STOPPED)  # STOPPED if a new agent has adopted it.
+        return self.migrator.find_move() if self.migrator and is_healthy else None
+
+    async def migrate(self) -> None:
+        if self.migrator and (move := self._find_move()):
+            await self.migrator.migrate(move)
 
     async def run(self) -> None:
+        await (self.migrator.supervise_until_migration(self._supervise) if self.migrator else self._supervise())
+
+    async def _supervise(self) -> None:
         self._policy.used = 0
         running = await self._service.adopt()
         if not running and (earlier_exit := self._exit_before_first_run()):
@@ -137,7 +158,11 @@ class SupervisedDriver(Driver):
     def _exit_before_first_run(self) -> ServiceExit | None:
         """Return an exit if an earlier agent or driver started the service in this epoch, so a start is a restart."""
         paths = self._service.paths
-        if self._has_run or not paths.is_record_current(paths.load_record()):
+        if (
+            self._has_run
+            or (self.migrator and self.migrator.has_received)
+            or not paths.is_record_current(paths.load_record())
+        ):
             return None
         return ServiceExit(msg("application.not_running", "the service is not running"), may_be_intended=True)
 
@@ -152,6 +177,9 @@ class SupervisedDriver(Driver):
         self._service.paths.cgroup.kill()
 
     async def stop(self, *, force: bool) -> None:
+        if self.migrator:
+            await self.migrator.cancel_transfer()
+            force = force or self.migrator.has_received
         error = await self._service.stop(force=force)
         if error:
             self.context.record_event("StopFailed", error)

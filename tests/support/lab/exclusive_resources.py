@@ -58,6 +58,9 @@ class Program:
         entries = set(environment.split(b"\0"))
         if b"HASYS_DRILL=1" in entries:  # A drill runs in a sandbox, on a clone of the data.
             return False
+        node = next((entry.partition(b"=")[2] for entry in entries if entry.startswith(b"HASYS_NODE=")), b"")
+        if b"HASYS_MIGRATION_DESTINATION=" + node in entries:  # A receive command runs beside the old holder.
+            return False
         if self.env_entries <= entries:
             return True
         return bool(self.command) and self.command in arguments.replace(b"\0", b" ")

@@ -32,6 +32,7 @@ const RARELY_USED = new Set([
   'env',
   'gates',
   'joinLimit',
+  'migration',
   'onStartFailure',
   'options',
   'rebootFailedNode',

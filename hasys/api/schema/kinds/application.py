@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model import cluster_level
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -21,6 +23,12 @@ def _format_command(application: pb.Application) -> str:
     return format_argv(spec.run.command if spec.HasField("run") else spec.start.command)
 
 
+def _required_cluster_level(application: pb.Application) -> tuple[str, int] | None:
+    if application.spec.HasField("migration"):
+        return msg("feature.migration", "the migration of an Application"), cluster_level.FAILOVER_OPTIONS
+    return None
+
+
 KIND = ResourceKind[pb.Application](
     name="Application",
     field="application",
@@ -29,6 +37,7 @@ KIND = ResourceKind[pb.Application](
     message=pb.Application,
     editable=("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", "checkInterval", "restart"),
     start_duration=_start_duration,
+    feature_level=_required_cluster_level,
     columns=(Column("COMMAND", _format_command),),
     status_columns=(RESTARTS_COLUMN,),
 )

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import socket
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
 import anyio
@@ -30,23 +32,36 @@ class DirectoryReplicaManager:
         self._context = context
         self._workers: dict[str, WorkerSupervisor] = {}
         self._is_listening = False
+        self._on_migration: Callable[[socket.socket, str], None] | None = None
 
     def ensure_worker_supervisor(self, resource: pb.ReplicatedDirectory) -> WorkerSupervisor:
         """Return the supervisor of a resource's worker, creating it if necessary."""
         group = resource.metadata.group
         if group not in self._workers:
             self._workers[group] = WorkerSupervisor(self._context, group)
+        self._ensure_listening()
+        return self._workers[group]
+
+    def accept_migrations(self, on_migration: Callable[[socket.socket, str], None]) -> None:
+        """Pass the tunnels of migrating applications, which share the replication port, to ``on_migration``."""
+        self._on_migration = on_migration
+        self._ensure_listening()
+
+    def _route_migration(self, sock: socket.socket, group: str) -> None:
+        if self._on_migration is not None:
+            self._on_migration(sock, group)
+
+    def _ensure_listening(self) -> None:
         if not self._is_listening:
             self._is_listening = True
             self._context.tasks.start_soon(self._accept_replication_connections)
-        return self._workers[group]
 
     async def _accept_replication_connections(self) -> None:
         """Accept replication connections from other nodes and pass them to the workers."""
         local = self._context.local
         while True:
             try:
-                await ReplicationListener(local.run_dir).serve(local.addresses, local.port)
+                await ReplicationListener(local.run_dir, self._route_migration).serve(local.addresses, local.port)
             except OSError as e:
                 log.warning("cannot listen on TCP port %d for replicated directories: %s", local.port, e)
                 await anyio.sleep(LISTEN_RETRY_SECONDS)
