@@ -39,7 +39,9 @@ def stop_timeout(obj: pb.Object) -> float:
         case "Database":
             return duration_field_seconds(obj.database.spec, "stop_timeout")
         case "Application":
-            return duration_field_seconds(obj.application.spec.stop, "timeout")
+            spec = obj.application.spec
+            migration = duration_field_seconds(spec.migration, "timeout") if spec.HasField("migration") else 0
+            return duration_field_seconds(spec.stop, "timeout") + migration
     return 0
 
 

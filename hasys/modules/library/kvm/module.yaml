@@ -1,10 +1,10 @@
 name: kvm
-version: "3"
+version: "4"
 proven: true
 title: {en: A virtual machine (KVM with libvirt), ko: 가상 머신 (KVM과 libvirt)}
 about:
-  en: "For applications that are not cluster-aware, including Windows applications. The virtual machine fails over with its disk and keeps its IP address."
-  ko: "Windows 애플리케이션을 포함하여 클러스터를 지원하지 않는 애플리케이션용입니다. 가상 머신이 디스크와 함께 절체되며 IP 주소는 유지됩니다."
+  en: "For applications that are not cluster-aware, including Windows applications. The virtual machine fails over with its disk and keeps its IP address. A switchover migrates it without a reboot."
+  ko: "Windows 애플리케이션을 포함하여 클러스터를 지원하지 않는 애플리케이션용입니다. 가상 머신이 디스크와 함께 절체되며 IP 주소는 유지됩니다. 수동 절체 시에는 재부팅 없이 마이그레이션됩니다."
 include: [storage]
 parameters:
   - name: domain
@@ -16,6 +16,12 @@ parameters:
     type: directory
     default: /srv/machines
     title: {en: "Directory for the disk image; the domain definition is also saved there as NAME.xml", ko: "디스크 이미지가 있는 디렉터리. 정의 파일 NAME.xml도 이곳에 저장됩니다"}
+  - name: move
+    type: choice
+    of: [live, save, restart]
+    default: live
+    advanced: true
+    title: {en: "Method of a planned move: live migration, save and restore the memory, or restart the guest", ko: "수동 절체 방식: 라이브 마이그레이션(live), 메모리 저장 후 복원(save), 가상 머신 재시작(restart)"}
 needs:
   - test: [sh, -c, 'echo "$0" | grep -qE "^[[:alnum:]]+([.-][[:alnum:]]+)*$" && test ${#0} -le 50', <domain>]
     else: "libvirt omits characters other than letters, digits, '-' and '.' from the cgroup name, so fencing would not find the guest; rename it with virsh domrename"

@@ -141,6 +141,8 @@ server: |
   ExecStartPre=sh -c 'test ! -e /dev/kvm -o -e /run/no-kvm || { install -m 0 /dev/null /run/no-kvm && mount --bind /run/no-kvm /dev/kvm; }'
   end
   echo 'namespaces = []' >>/etc/libvirt/qemu.conf          # A private /dev for the guest cannot be built from that.
+  # All servers of a lab have the same hardware UUID, and libvirt refuses a migration to the same host.
+  echo "host_uuid = \"$(cat /proc/sys/kernel/random/uuid)\"" >>/etc/libvirt/libvirtd.conf
   systemctl daemon-reload
   systemctl enable --now libvirtd.service
   virsh define /root/notes.xml

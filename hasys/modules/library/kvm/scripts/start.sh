@@ -1,28 +1,43 @@
-# After a boot libvirt may come later than the group.
+# Ends this start with an error, which hasys records as an event. hasys then starts the guest again.
+give_up() {
+  discard_paused_guest
+  rm -f "$memory"
+  echo "cannot resume the guest, so it boots: $(echo "$1" | tr -s '\n' ' ')"
+  exit 1
+}
+
+# The token is removed durably before the guest runs, so that no later start resumes old memory on a changed disk.
+method=
+if [ -e "$token" ]; then
+  read -r method epoch signature <"$token"
+  rm "$token" && sync "$folder" || exit 1
+fi
+
+if [ "$method" = live ]; then
+  [ "$epoch" = "$HASYS_EPOCH" ] || give_up "the move that transferred its memory did not complete"
+  make_fenceable
+  error=$(virsh resume "$domain" 2>&1) || give_up "$error"
+  exit 0
+fi
+
+# After a boot, libvirt may start later than the group.
 for n in $(seq 60); do
   virsh version >/dev/null 2>&1 && break
   sleep 1
 done
+discard_paused_guest || exit 1
+[ -s "$definition" ] ||
+  { virsh dumpxml --inactive "$domain" >"$definition.new" && mv "$definition.new" "$definition"; } || exit 1
+define_guest || exit 1
 
-# Defined from the file each time: a change on one server is there on the other. It was made there before with another
-# UUID: then that one goes, and comes back if the file is no good.
-file=$2/$1.xml
-[ -s "$file" ] || { virsh dumpxml --inactive "$1" >"$file.new" && mv "$file.new" "$file"; } || exit 1
-if ! virsh define "$file" >/dev/null 2>&1; then
-  before=$(virsh dumpxml --inactive "$1") && virsh undefine "$1" --keep-nvram >/dev/null || exit 1
-  if ! said=$(virsh define "$file" 2>&1); then
-    echo "$before" | virsh define /dev/stdin >/dev/null
-    echo "$said"
-    exit 1
-  fi
+if [ "$method" = saved ]; then
+  # After a move that was rolled back, the epoch differs although nothing has run.
+  [ "$epoch" = "$HASYS_EPOCH" ] || [ "$signature" = "$(disk_signature)" ] ||
+    give_up "its disks have changed since its memory was saved"
+  error=$(virsh restore "$memory" 2>&1) || give_up "$error"
+else
+  # libvirt's own saved state is local to this server, and may be older than the disk.
+  virsh start "$domain" --force-boot || exit 1
 fi
-virsh start "$1" || exit 1
-
-# Without control groups of its own, libvirt leaves a guest in that of its service, where no fence may end it. Then it
-# comes to this script's.
-guest=$(cat "/run/libvirt/qemu/$1.pid") && here=$(sed -n 's/^0:://p' /proc/self/cgroup) || exit 0
-if grep -q '^0::.*/libvirtd.service\|^0::.*/virtqemud.service' "/proc/$guest/cgroup"; then
-  for all in /sys/fs/cgroup /sys/fs/cgroup/unified; do
-    [ ! -e "$all$here/cgroup.procs" ] || echo "$guest" >"$all$here/cgroup.procs"
-  done
-fi
+make_fenceable
+rm -f "$memory"

@@ -1,5 +1,7 @@
+# An interrupted migration or save would block the shutdown. One call does both, because a migrated guest is waiting.
+error=$(virsh "domjobabort --domain $1; shutdown --domain $1" 2>&1) || { echo "$error" | tail -n 1; exit 0; }
+
 # A guest that does not answer the power button is switched off after four minutes.
-virsh shutdown "$1" || exit 0
 for n in $(seq 240); do
   virsh list --name | grep -qx "$1" || exit 0
   sleep 1
