@@ -76,6 +76,7 @@ nav:
           - guides/fencing.md
           - guides/networks.md
           - guides/bgp.md
+          - guides/waiting-clients.md
           - guides/etcd.md
           - guides/large-clusters.md
           - guides/ansible.md
@@ -256,6 +257,7 @@ nav:
           - development/decisions/0053-tasks.md
           - development/decisions/0054-second-factor-and-confirmation.md
           - development/decisions/0055-protected-web-manager.md
+          - development/decisions/0056-tickle-acks.md
           - development/decisions/0057-connections-wait-during-a-move.md
           - development/decisions/0058-virtual-mac.md
           - development/decisions/0059-bgp-addresses.md

@@ -13,6 +13,7 @@ from hasys.reconciler import (
     monitor_manager,
     node_boot_hook,
 )
+from hasys.reconciler.connection_sync import scanner, tickler, wire
 from hasys.resources import fence_agent
 from hasys.resources.application import output_files, service_restart_supervisor
 from hasys.resources.virtual_ip import announce
@@ -86,6 +87,10 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
             "Time after a group's start in which connections still wait",
             format_seconds(connection_holds.LISTEN_GRACE_SECONDS),
         ),
+        ("Pauses between the rounds of tickle ACKs", format_seconds(*tickler.ROUND_DELAYS_SECONDS)),
+        ("Connections of one address that get tickle ACKs", f"{wire.MAX_CONNECTIONS:,}"),
+        ("Minimum interval between scans for new connections", format_seconds(scanner.MIN_SCAN_INTERVAL_SECONDS)),
+        ("Interval between scans while no client connects", format_seconds(scanner.IDLE_SCAN_INTERVAL_SECONDS)),
         ("Time after which a missing interface is considered lost", format_seconds(virtual_ip.LINK_GRACE_SECONDS)),
         (
             "Minimum interval of announcements that defend the address against another machine",

@@ -2,7 +2,8 @@
 
 The agent listens for all groups. A client first sends one short plain-text line that names the group. The agent then
 passes the socket to that group's worker, which alone sees the rest of the traffic. The port therefore stays open when a
-worker exits. The tunnels of migrating applications use the same port, with a greeting of their own.
+worker exits. The tunnels of migrating applications and the connection lists of virtual IPs use the same port, with
+greetings of their own.
 """
 
 from __future__ import annotations
@@ -37,6 +38,8 @@ class ReplicationListener:
         self._run_dir = run_dir
         self._handlers = {"directories": self._pass_to_worker, "migration": on_migration}
         self._waiting = 0
+        self.acceptors: dict[bytes, Callable[[socket.socket], None]] = {}
+        """For each greeting that names no group, the function that takes ownership of the socket."""
 
     async def serve(self, addresses: Sequence[str], port: int) -> None:
         """Accept connections until cancelled. Raises ``OSError`` if an address cannot be bound."""
@@ -68,9 +71,11 @@ class ReplicationListener:
         try:
             sock.setblocking(False)
             with sock, suppress(OSError), anyio.move_on_after(GREETING_TIMEOUT_SECONDS):
-                protocol, group = await _read_greeting(sock)
-                if handler := self._handlers.get(protocol):
-                    handler(sock, group)
+                line = await _read_greeting(sock)
+                if accept := self.acceptors.get(line):
+                    accept(sock.dup())
+                elif (match := _GREETING.fullmatch(line)) and (handler := self._handlers[match[1].decode()]):
+                    handler(sock, match[2].decode())
         finally:
             self._waiting -= 1
 
@@ -84,8 +89,8 @@ class ReplicationListener:
             socket.send_fds(channel, [b"1"], [sock.fileno()])
 
 
-async def _read_greeting(sock: socket.socket) -> tuple[str, str]:
-    """Read the greeting and nothing beyond it. Return its protocol and group, or empty strings if it is invalid."""
+async def _read_greeting(sock: socket.socket) -> bytes:
+    """Read the first line and nothing beyond it."""
     line = b""
     while not line.endswith(b"\n"):
         await anyio.wait_readable(sock)
@@ -93,8 +98,7 @@ async def _read_greeting(sock: socket.socket) -> tuple[str, str]:
         line += sock.recv(peeked.find(b"\n") + 1 or len(peeked))
         if not peeked or len(line) == MAX_GREETING_BYTES:
             break
-    match = _GREETING.fullmatch(line)
-    return (match[1].decode(), match[2].decode()) if match else ("", "")
+    return line
 
 
 def _listen(address: str, port: int) -> socket.socket:

@@ -220,6 +220,15 @@ class Cluster:
         status = self.wait_now(lambda s: runs(s, group) and group_of(s, group)["redundant"], timeout, description)
         return str(group_of(status, group)["active"])
 
+    def wait_known_connections(self, node: str, address: str, count: int, timeout: float = READY) -> None:
+        """Wait until ``node`` knows at least ``count`` TCP connections of a virtual IP."""
+
+        def is_known(status: Status) -> bool:
+            metrics = next(view for view in status["nodes"] if view["name"] == node).get("figures", {})
+            return any(c["address"] == address and c["count"] >= count for c in metrics.get("connections", ()))
+
+        self.wait(is_known, timeout, f"{node} to know {count} connections of {address}")
+
     @property
     def feed(self) -> StatusFeed:
         """The stream of status updates, started on first use."""

@@ -812,6 +812,11 @@ _REASONS = (
         advice="If this happens repeatedly, fix what the monitor checks.",
     ),
     EventReason(
+        "TickleAcksSent", N, "{node} is resetting the clients of the previous node of {resource}: {cause}",
+        meaning="The node has taken an address over and sent tickle ACKs, so that the clients of the previous node "
+        "stop waiting and reconnect. The count includes connections that had just been closed.",
+    ),
+    EventReason(
         "AddressTaken", C, "another machine is using the address of {resource} on {node}: {cause}",
         meaning="Another machine responds for the address. hasys has announced the address again.",
         advice="Find the machine by its MAC address and remove the IP address from it.",

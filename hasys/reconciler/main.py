@@ -36,6 +36,8 @@ from hasys.reconciler import node_boot_hook, persistent_object_cache
 from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.connection_holds import ConnectionHolds
+from hasys.reconciler.connection_sync import wire as connection_wire
+from hasys.reconciler.connection_sync.service import ConnectionSync
 from hasys.reconciler.delegated_operations import CommandExecutor
 from hasys.reconciler.dns_targets import find_dns_target, find_netbios_address
 from hasys.reconciler.drill_scheduler import DrillScheduler
@@ -301,6 +303,16 @@ class Agent:
                 self.standby_sender.schedule_send,
             )
         )
+        self.connections = ConnectionSync(
+            config.name,
+            config.me.addresses,
+            connection_wire.Credentials(config.ca, config.certificate, config.key),
+            self.cache,
+            tasks,
+            directories.ensure_listening,
+            self.reporter.record_event,
+        )
+        directories.listener.acceptors[connection_wire.GREETING] = self.connections.accept
         self.standby_sender.is_in_sync = lambda group: directories.is_in_sync(group) and databases.can_take_over(group)
         self.standby_sender.is_enabled = lambda: policy.mode.policy in TAKEOVER_POLICIES
         self._supervision = SupervisionTracker(
@@ -344,6 +356,8 @@ class Agent:
                 announcer=Announcer(self.networks.monitor.gateways),
                 get_neighbors=self.networks.monitor.responding_neighbors,
                 address_conflict=registrar.find_local_address_conflict,
+                on_address_announced=self.connections.on_announced,
+                on_address_removed=self.connections.on_removed,
                 get_farm=partial(find_farm, self.cache, config.name),
                 get_volume_record=lambda volume: ReplicaRecordClient(config.name, self.cache, store, ref_of(volume)),
                 save_file=store.save_file,
@@ -421,6 +435,7 @@ class Agent:
             "standbyreadiness": self.readiness.run,
             "factreporter": self.fact_reporter.run,
             "networkwatcher": self.networks.run,
+            "connectionsync": self.connections.run,
             "supervision": self._supervision.run,
             "reboothandler": self.reboot_handler.run,
             "drillscheduler": self.drill_scheduler.run,
@@ -442,6 +457,7 @@ class Agent:
         self.standby_sender.schedule_send()
         for name in self.cache.apply(cached):
             self.queue.wake(name)
+        self.connections.on_cache_changed()
         log.warning("no store is reachable; loaded %d group(s) from the disk cache", len(self.cache.groups))
 
     async def _watch_store(self) -> None:
@@ -456,6 +472,7 @@ class Agent:
             if not is_first_sync:
                 self._reannounce_released_addresses(batch.events)
             affected = self.cache.apply(batch)
+            self.connections.on_cache_changed()
             members_changed = any(obj.WhichOneof("kind") in ("node", "fencing", "cluster") for obj, _ in batch.changes)
             if affected or members_changed:
                 self.disk_cache.schedule_send()
@@ -529,6 +546,7 @@ class Agent:
     def _add_metrics(self, metrics: mpb.NodeFigures) -> None:
         self.networks.monitor.add_metrics(metrics)
         self.volume_metrics.add_metrics(metrics)
+        self.connections.add_metrics(metrics)
 
     def _non_virtual_addresses(self) -> Mapping[str, str]:
         """Return this machine's addresses with their interfaces, excluding all virtual IPs."""

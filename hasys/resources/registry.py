@@ -95,6 +95,10 @@ class DriverFactory:
     drbd: DrbdAdmin = field(default_factory=DrbdAdmin)
     address_conflict: Callable[[pb.VirtualIP], str] = lambda resource: ""
     """Return why hasys must not manage an address, or "" if it may."""
+    on_address_announced: Callable[[str, int], None] = lambda address, epoch: None
+    """Called after each announcement of a virtual IP."""
+    on_address_removed: Callable[[str], None] = lambda address: None
+    """Called when a virtual IP has been stopped."""
     get_farm: Callable[[str], FarmSettings | None] = lambda group: None
     """Return the farm settings for a farm or one of its instances, or None for a group that runs on one node."""
     get_volume_record: Callable[[pb.ReplicatedVolume], VolumeRecordStore] | None = None

@@ -76,6 +76,7 @@ class StoreMetrics:
         del stored.monitors[MAX_ENTRIES:]
         del stored.own[MAX_PROCESSES:]
         del stored.interfaces[MAX_ENTRIES:]
+        del stored.connections[MAX_ENTRIES:]
         del stored.links_down[MAX_ENTRIES:]
         for table in (stored.traffic, stored.addresses, stored.unable, stored.volumes):
             for name in sorted(table)[MAX_ENTRIES:]:

@@ -1167,6 +1167,7 @@ class NodeFigures(_message.Message):
     INTERFACES_FIELD_NUMBER: _builtins.int
     LINKS_DOWN_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
+    CONNECTIONS_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     cpu: _builtins.float
     """The usage of all processors, in percent."""
@@ -1217,6 +1218,10 @@ class NodeFigures(_message.Message):
     def volumes(self) -> _containers.MessageMap[_builtins.str, Global___VolumeFigures]:
         """This node's DRBD replicas, by the UID of the ReplicatedVolume."""
 
+    @_builtins.property
+    def connections(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConnectionFigures]:
+        """One entry for each virtual IP with tickle ACKs that the node can hold."""
+
     def __init__(
         self,
         *,
@@ -1235,15 +1240,43 @@ class NodeFigures(_message.Message):
         interfaces: _abc.Iterable[Global___InterfaceFigures] | None = ...,
         links_down: _abc.Iterable[_builtins.str] | None = ...,
         volumes: _abc.Mapping[_builtins.str, Global___VolumeFigures] | None = ...,
+        connections: _abc.Iterable[Global___ConnectionFigures] | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "host", b"host", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "codes", b"codes", "cpu", b"cpu", "disk", b"disk", "host", b"host", "interfaces", b"interfaces", "links_down", b"links_down", "memory", b"memory", "monitors", b"monitors", "own", b"own", "processes", b"processes", "seen", b"seen", "time", b"time", "traffic", b"traffic", "unable", b"unable", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "codes", b"codes", "connections", b"connections", "cpu", b"cpu", "disk", b"disk", "host", b"host", "interfaces", b"interfaces", "links_down", b"links_down", "memory", b"memory", "monitors", b"monitors", "own", b"own", "processes", b"processes", "seen", b"seen", "time", b"time", "traffic", b"traffic", "unable", b"unable", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NodeFigures: _TypeAlias = NodeFigures  # noqa: Y015
+
+@_typing.final
+class ConnectionFigures(_message.Message):
+    """Counts the TCP connections of a virtual IP that a node knows of. A Standby resets these after a takeover."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    address: _builtins.str
+    count: _builtins.int
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        address: _builtins.str = ...,
+        count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "count", b"count", "group", b"group"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConnectionFigures: _TypeAlias = ConnectionFigures  # noqa: Y015
 
 @_typing.final
 class InterfaceFigures(_message.Message):

@@ -1781,6 +1781,7 @@ class VirtualIPSpec(_message.Message):
     ANNOUNCE_INTERVAL_FIELD_NUMBER: _builtins.int
     NODES_FIELD_NUMBER: _builtins.int
     WAY_IN_FIELD_NUMBER: _builtins.int
+    DISABLE_TICKLE_ACKS_FIELD_NUMBER: _builtins.int
     CONNECTION_HOLD_FIELD_NUMBER: _builtins.int
     VIRTUAL_MAC_FIELD_NUMBER: _builtins.int
     BGP_FIELD_NUMBER: _builtins.int
@@ -1788,6 +1789,8 @@ class VirtualIPSpec(_message.Message):
     on_start_failure: Global___OnFailure.ValueType
     way_in: Global___WayIn.ValueType
     """How clients reach the nodes of a farm. If absent, Relay."""
+    disable_tickle_acks: _builtins.bool
+    """After a takeover, do not reset the TCP connections that clients had to the previous node."""
     virtual_mac: _builtins.str
     """A MAC address that moves with the IP address, for neighbors that ignore announcements. With auto, it is derived from the IP address. If absent, each node uses the MAC address of its interface."""
     bgp: _builtins.bool
@@ -1820,13 +1823,14 @@ class VirtualIPSpec(_message.Message):
         announce_interval: _duration_pb2.Duration | None = ...,
         nodes: _abc.Iterable[_builtins.str] | None = ...,
         way_in: Global___WayIn.ValueType | None = ...,
+        disable_tickle_acks: _builtins.bool = ...,
         connection_hold: _duration_pb2.Duration | None = ...,
         virtual_mac: _builtins.str = ...,
         bgp: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "announce_interval", b"announce_interval", "connection_hold", b"connection_hold", "interface", b"interface", "way_in", b"way_in"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "address", b"address", "after", b"after", "announce_interval", b"announce_interval", "bgp", b"bgp", "connection_hold", b"connection_hold", "interface", b"interface", "nodes", b"nodes", "on_start_failure", b"on_start_failure", "virtual_mac", b"virtual_mac", "way_in", b"way_in"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "address", b"address", "after", b"after", "announce_interval", b"announce_interval", "bgp", b"bgp", "connection_hold", b"connection_hold", "disable_tickle_acks", b"disable_tickle_acks", "interface", b"interface", "nodes", b"nodes", "on_start_failure", b"on_start_failure", "virtual_mac", b"virtual_mac", "way_in", b"way_in"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__way_in: _TypeAlias = _typing.Literal["way_in"]  # noqa: Y015
     _WhichOneofArgType__way_in: _TypeAlias = _typing.Literal["_way_in", b"_way_in"]  # noqa: Y015

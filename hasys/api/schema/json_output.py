@@ -118,6 +118,7 @@ def _metrics_json(metrics: mpb.NodeFigures) -> dict[str, Any]:
         "monitors": [
             {"group": m.group, "name": m.name, "value": round(m.value, 3), "unit": m.unit} for m in metrics.monitors
         ],
+        "connections": [{"group": c.group, "address": c.address, "count": c.count} for c in metrics.connections],
         "host": {
             **pick_fields(host, "model", "os", "kernel", "processor", "processors", "memory"),
             "uptime": format_duration(host.uptime),

@@ -210,6 +210,9 @@ def _filter_metrics(response_filter: ResponseFilter, metrics: mpb.NodeFigures) -
     if len(visible) != len(metrics.monitors):
         metrics.ClearField("monitors")
         metrics.monitors.extend(visible)
+    for index in reversed(range(len(metrics.connections))):
+        if not response_filter.permissions.can_view(metrics.connections[index].group):
+            del metrics.connections[index]
     if metrics.unable:
         errors = get_prose(metrics, "unable")
         set_prose(metrics, unable={name: errors[name] for name in errors if response_filter.permissions.can_view(name)})

@@ -23,7 +23,7 @@ def check_firewall(member: Member, *extra_ports: str) -> Finding | None:
     ``extra_ports`` are further ports that this node needs, in the form ``5432/tcp``.
     """
     ports = [f"{member.api_port}/tcp", f"{member.raft_port}/tcp", f"{member.lease_port}/udp"]
-    ports += [f"{member.lease_port}/tcp"] if member.runs_groups else []  # For replicated directories.
+    ports += [f"{member.lease_port}/tcp"] if member.runs_groups else []  # For the agents.
     ports = list(dict.fromkeys([*ports, *extra_ports]))
     if _command_output("firewall-cmd", "--state") == "running":
         closed = [port for port in ports if _command_output("firewall-cmd", f"--query-port={port}") != "yes"]

@@ -225,6 +225,13 @@ ALL_METRICS = (
         _make_node_reader(lambda n: seconds(n.lease.remaining), "lease"),
     ),
     Metric(
+        "hasys_node_known_connections",
+        G,
+        ("group", "address", "node"),
+        "TCP connections of a virtual IP that the node knows of. A Standby resets these after a takeover.",
+        lambda s: (((c.group, c.address, n.name), float(c.count)) for n in s.nodes for c in n.figures.connections),
+    ),
+    Metric(
         "hasys_node_networks_lost",
         G,
         ("node",),

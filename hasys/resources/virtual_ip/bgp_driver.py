@@ -45,6 +45,8 @@ class BgpAddressDriver(Driver):
         addresses: AddressTable,
         monitor: BgpMonitor,
         conflict: Callable[[], str] = lambda: "",
+        on_announced: Callable[[str, int], None] = lambda address, epoch: None,
+        on_removed: Callable[[str], None] = lambda address: None,
     ) -> None:
         """Create the driver. ``conflict`` returns why hasys must neither add nor remove the address, or ""."""
         super().__init__(context)
@@ -53,6 +55,7 @@ class BgpAddressDriver(Driver):
         self._addresses = addresses
         self._monitor = monitor
         self._conflict = conflict
+        self._on_announced, self._on_removed = on_announced, on_removed
         self._is_route_in_doubt = True
         self._wait_scope = anyio.CancelScope()
 
@@ -81,6 +84,7 @@ class BgpAddressDriver(Driver):
         # The route can exist without the address, if the address was deleted by hand.
         for assigned in () if self._conflict() else sorted({self.desired, *self._assignments()}):
             await self._addresses.remove(assigned, reset_connections=not force)
+        self._on_removed(self.desired.address)
 
     def _assignments(self) -> tuple[AssignedAddress, ...]:
         return self._addresses.assignments(self.desired.address)
@@ -100,6 +104,7 @@ class BgpAddressDriver(Driver):
             self._is_route_in_doubt = True
             self.set_state(State.STARTING, str(e))
             return RETRY_SECONDS
+        self._on_announced(self.desired.address, self.context.instance.epoch)
         problem = self._monitor.export_problem(self.desired.address)
         self.set_state(State.RUNNING, problem, degraded=bool(problem))
         return None

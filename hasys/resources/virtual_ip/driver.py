@@ -110,13 +110,16 @@ class VirtualIPDriver(Driver):
         relay: bool = False,
         first_start: bool = False,
         get_neighbors: Callable[[str], list[str]] = lambda interface: [],
+        on_announced: Callable[[str, int], None] = lambda address, epoch: None,
+        on_removed: Callable[[str], None] = lambda address: None,
     ) -> None:
         """Create the driver.
 
         ``conflict`` returns why hasys must neither add nor remove the address, or "" if it may. ``relay`` means that
         this node answers for a farm: a rule of the guard forwards frames to all nodes, and the address on ``lo``
         belongs to the farm instance. ``first_start`` means that no node has run the resource yet, so the network is
-        probed before the resource counts as running.
+        probed before the resource counts as running. ``on_announced`` and ``on_removed`` delimit the time in which
+        clients can connect to the address on this node.
         """
         super().__init__(context)
         self._is_relay = relay
@@ -142,6 +145,7 @@ class VirtualIPDriver(Driver):
         self._problem = ""
         """Why clients cannot reach the address although it is assigned, or ""."""
         self._first_start = first_start
+        self._on_announced, self._on_removed = on_announced, on_removed
         self._wait_scope: anyio.CancelScope | None = None
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
@@ -220,6 +224,7 @@ class VirtualIPDriver(Driver):
             # After a fence no reset could be sent. A farm's connections survive, because another node takes over the
             # relay.
             await self._addresses.remove(assigned, reset_connections=not (force or self._is_relay))
+        self._on_removed(self.desired.address)
 
     async def _reconcile(self, now: float) -> float | None:
         """Repair and announce the address. Return the seconds until the next pass, or None to wait for a change."""
@@ -244,6 +249,7 @@ class VirtualIPDriver(Driver):
             self._schedule.started_at = None  # Without a carrier nobody would receive it.
         else:
             self._announce_if_due(now)
+            self._on_announced(self.desired.address, self.context.instance.epoch)
         due, claim_ends = self._schedule.next_due(), self._claimed_at + CLAIM_DEGRADED_SECONDS
         if now < claim_ends:
             claim = msg(

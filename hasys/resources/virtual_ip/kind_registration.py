@@ -33,7 +33,15 @@ def _create_driver(resource: pb.VirtualIP, context: DriverContext, factory: Driv
         return FarmInstanceIP(context, resource.spec, factory.addresses, farm, conflict)
     if resource.spec.bgp:
         assert factory.bgp is not None
-        return BgpAddressDriver(context, resource.spec, factory.addresses, factory.bgp, conflict)
+        return BgpAddressDriver(
+            context,
+            resource.spec,
+            factory.addresses,
+            factory.bgp,
+            conflict,
+            factory.on_address_announced,
+            factory.on_address_removed,
+        )
     send, relay, first_start = factory.announcer.send, farm is not None, not resource.status.node
     return VirtualIPDriver(
         context,
@@ -45,6 +53,8 @@ def _create_driver(resource: pb.VirtualIP, context: DriverContext, factory: Driv
         relay=relay,
         first_start=first_start,
         get_neighbors=factory.get_neighbors,
+        on_announced=factory.on_address_announced,
+        on_removed=factory.on_address_removed,
     )
 
 

@@ -20,6 +20,7 @@ def sample_status() -> api.StatusResponse:
     n1.guard.CopyFrom(api.GuardView(armed=True, lag=duration(0.001)))
     n1.figures.CopyFrom(mpb.NodeFigures(cpu=12.5, memory=50.0, processes=210))
     n1.figures.traffic["eth0"].CopyFrom(mpb.TrafficFigures(received=1000.0, sent=10.0))
+    n1.figures.connections.add(group="web", address="192.0.2.100", count=3)
     n1.figures.monitors.add(group="web", name="load", value=12.5, unit="%")
     group = api.GroupView(name="web", active="n1", epoch=7, phase="Running", redundant=True)
     group.failover_bound.CopyFrom(duration(1.4))

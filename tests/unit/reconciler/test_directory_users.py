@@ -181,7 +181,7 @@ async def test_modified_replica_fails_start_so_that_group_moves(monkeypatch: pyt
 def test_standby_receives_until_deleted_group_has_stopped() -> None:
     started, cache = list[Any](), ObjectCache()
     context: Any = SimpleNamespace(
-        local=SimpleNamespace(can_take_over=False, node=NODE),
+        local=SimpleNamespace(can_take_over=False, node=NODE, run_dir=None),
         cache=cache,
         tasks=SimpleNamespace(start_soon=lambda function, *_: started.append(function)),
     )

@@ -28,6 +28,7 @@ const RARELY_USED = new Set([
   'bgp',
   'bothMayWrite',
   'checkInterval',
+  'disableTickleAcks',
   'encoding',
   'env',
   'gates',

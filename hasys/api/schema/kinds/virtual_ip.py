@@ -171,6 +171,8 @@ def _feature_level(vip: pb.VirtualIP) -> tuple[str, int] | None:
         return msg("feature.virtual_mac", "a virtual MAC address"), cluster_level.FAILOVER_OPTIONS
     if vip.spec.bgp:
         return msg("feature.virtual_ip_bgp", "announcing a VirtualIP by BGP"), cluster_level.FAILOVER_OPTIONS
+    if vip.spec.disable_tickle_acks:
+        return msg("feature.disable_tickle_acks", "disabling tickle ACKs"), cluster_level.FAILOVER_OPTIONS
     if vip.spec.nodes:
         return msg("feature.virtual_ip_nodes", "limiting a VirtualIP to some nodes"), cluster_level.SITE_TAKEOVER
     return None
@@ -192,7 +194,7 @@ KIND = ResourceKind[pb.VirtualIP](
     feature_level=_feature_level,
     check_in_state=_check_against_state,
     claims=lambda vip: {"address": strip_prefix_length(vip.spec.address)},
-    editable=("address", "interface", "announceInterval", "connectionHold", "wayIn"),
+    editable=("address", "interface", "announceInterval", "connectionHold", "disableTickleAcks", "wayIn"),
     outlives_lease=False,  # The kernel blocks the address in time.
     columns=(Column("ADDRESS", lambda vip: vip.spec.address), Column("INTERFACE", _format_interface)),
 )

@@ -31,6 +31,7 @@ class DirectoryReplicaManager:
     def __init__(self, context: DirectoryContext) -> None:
         self._context = context
         self._workers: dict[str, WorkerSupervisor] = {}
+        self.listener = ReplicationListener(context.local.run_dir, self._route_migration)
         self._is_listening = False
         self._on_migration: Callable[[socket.socket, str], None] | None = None
 
@@ -39,19 +40,20 @@ class DirectoryReplicaManager:
         group = resource.metadata.group
         if group not in self._workers:
             self._workers[group] = WorkerSupervisor(self._context, group)
-        self._ensure_listening()
+        self.ensure_listening()
         return self._workers[group]
 
     def accept_migrations(self, on_migration: Callable[[socket.socket, str], None]) -> None:
         """Pass the tunnels of migrating applications, which share the replication port, to ``on_migration``."""
         self._on_migration = on_migration
-        self._ensure_listening()
+        self.ensure_listening()
 
     def _route_migration(self, sock: socket.socket, group: str) -> None:
         if self._on_migration is not None:
             self._on_migration(sock, group)
 
-    def _ensure_listening(self) -> None:
+    def ensure_listening(self) -> None:
+        """Open the port of :attr:`listener`, unless it is open."""
         if not self._is_listening:
             self._is_listening = True
             self._context.tasks.start_soon(self._accept_replication_connections)
@@ -61,9 +63,9 @@ class DirectoryReplicaManager:
         local = self._context.local
         while True:
             try:
-                await ReplicationListener(local.run_dir, self._route_migration).serve(local.addresses, local.port)
+                await self.listener.serve(local.addresses, local.port)
             except OSError as e:
-                log.warning("cannot listen on TCP port %d for replicated directories: %s", local.port, e)
+                log.warning("cannot listen on TCP port %d for other nodes: %s", local.port, e)
                 await anyio.sleep(LISTEN_RETRY_SECONDS)
 
     def reconcile_standby(self, group: str) -> None:
