@@ -193,6 +193,8 @@ def _keep_member_settings(obj: pb.Object, stored: pb.Object | None, kept_names: 
     if obj.HasField("replicated_directory"):
         obj.replicated_directory.spec.first_copy = before.replicated_directory.spec.first_copy
         obj.replicated_directory.spec.both_may_write |= before.replicated_directory.spec.both_may_write
+        if stored is not None:
+            obj.replicated_directory.spec.write_mode = stored.replicated_directory.spec.write_mode
     if stored is None:
         return
     if obj.HasField("postgresql"):

@@ -37,6 +37,9 @@ spec:
 _BOTH_MAY_WRITE = """\
   bothMayWrite: true       # both servers write while their link is down; one side's files are then quarantined
 """
+_WRITE_BACK = """\
+  writeMode: WriteBack     # faster; a failover can lose changes that the service has not synced
+"""
 _FILE_MANIFEST = """\
 ---
 apiVersion: hasys/v1
@@ -122,6 +125,7 @@ def render_manifest(
     both_may_write: bool = False,
     exclude: Sequence[str] = (),
     files: Sequence[SingleFile] = (),
+    write_back: bool = False,
 ) -> str:
     """Return the manifest of the directory's group.
 
@@ -142,6 +146,7 @@ def render_manifest(
         text += _DIRECTORY_MANIFEST.format(path=yaml_path, group=group, first=nodes[0])
         text += f"  exclude: {json.dumps(list(exclude), ensure_ascii=False)}\n" if exclude else ""
         text += _BOTH_MAY_WRITE if both_may_write else ""
+        text += _WRITE_BACK if write_back else ""
     for number, single in enumerate(files, 1):
         resources.append(f"{group}-file{number}")
         ownership = f'owner: "{single.owner}", group: "{single.group}", mode: "{single.mode:04o}"'

@@ -273,7 +273,9 @@ def test_upgrade_keeps_the_settings_of_the_group_and_restarts_nothing(servers: S
     spec.failover.stop_timeout.FromSeconds(5)
     servers.group.metadata.labels["team"] = "shop"
     servers.objects[CONFIG].replicated_directory.spec.first_copy = ""
+    servers.objects[CONFIG].replicated_directory.spec.write_mode = pb.ReplicatedDirectorySpec.WriteBack
     install(servers, is_upgrade=True)
+    assert servers.objects[CONFIG].replicated_directory.spec.write_mode == pb.ReplicatedDirectorySpec.WriteBack
     spec = servers.group.spec
     assert ([node.priority for node in spec.nodes], spec.failover.mode) == ([100, 200], spec.failover.Manual)
     assert (spec.failover.stop_timeout.seconds, dict(servers.group.metadata.labels)) == (120, {"team": "shop"})

@@ -62,6 +62,14 @@ def test_single_file_gets_a_config_file_with_its_permissions_before_the_service(
     assert has_message(capsys.readouterr().out, "cli_new.private_file")
 
 
+def test_write_back_is_set_for_a_directory_and_refused_for_a_file(server: Path) -> None:
+    directory.prepare("data", "", None, "app", server / "app.yaml", write_back=True)
+    _, created = load([("f", (server / "app.yaml").read_text().replace(str(server), "/srv"))]).objects
+    assert created.replicated_directory.spec.write_mode == created.replicated_directory.spec.WriteBack
+    with pytest.raises(click.UsageError, match="requires a directory"):
+        directory.prepare("app.conf", "", None, "app", server / "other.yaml", write_back=True)
+
+
 @pytest.mark.parametrize(
     ("file", "code"),
     [

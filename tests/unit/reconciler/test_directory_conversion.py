@@ -109,3 +109,17 @@ def test_changed_exclusions_are_reported_as_waiting_for_the_next_start() -> None
 
     assert has_message(notice("log"), "agent_directory.exclude_restart_needed", group="shop", node="n1")
     assert not notice("log", "*.pid")
+
+
+@pytest.mark.parametrize("protocol", [pb.ShareSpec.SMB, pb.ShareSpec.NFS])
+def test_write_back_applies_from_the_next_start_and_never_to_an_nfs_export(protocol: pb.ShareSpec.Protocol) -> None:
+    share, is_nfs = pb.Share(spec=pb.ShareSpec(path="/srv/files", protocol=protocol)), protocol == pb.ShareSpec.NFS
+    cache: Any = SimpleNamespace(groups={}, nodes={}, level=1, resources=lambda _group: {"share": share})
+    spec = pb.ReplicatedDirectorySpec(path="/srv/files", write_mode=pb.ReplicatedDirectorySpec.WriteBack)
+    directories = [pb.ReplicatedDirectory(metadata=pb.Metadata(name="data"), spec=spec)]
+    settings = message_conversion.build_worker_settings(LOCAL_NODE, cache, "shop", directories)
+    assert settings.write_back == (() if is_nfs else ("data",))
+    assert bool(message_conversion.describe_unused_write_mode("data", directories, settings)) is is_nfs
+    for mounted in ((), ("data",)):
+        state = State(Role.WRITING, directories=settings.directories, write_back=mounted)
+        assert bool(message_conversion.describe_pending_change(state, settings)) is (mounted != settings.write_back)

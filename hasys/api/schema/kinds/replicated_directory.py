@@ -69,6 +69,9 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     mount_point=lambda directory: directory.spec.path,
     has_replicas=True,
     editable=("compareEvery", "joinLimit"),
-    columns=(Column("PATH", lambda directory: directory.spec.path),),
+    columns=(
+        Column("PATH", lambda directory: directory.spec.path),
+        Column("MODE", lambda directory: pb.ReplicatedDirectorySpec.WriteMode.Name(directory.spec.write_mode)),
+    ),
     status_columns=(Column("COPIES", _format_replicas),),
 )

@@ -179,6 +179,11 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
     metavar="FILE",
     help="A file outside PATH to replicate as well, of at most 64 KiB. Can be repeated.",
 )
+@click.option(
+    "--write-back",
+    is_flag=True,
+    help="Wait for the other servers only when a program syncs. Faster, but a failover can lose unsynced changes.",
+)
 @click.option("--group", default="data", show_default=True, metavar="NAME", help="Name of the group.")
 @click.option(
     "--out", type=click.Path(path_type=Path), metavar="FILE", help="Manifest file to write. Default: GROUP.yaml."
@@ -191,6 +196,7 @@ def new_directory(
     elsewhere: Sequence[str],
     exclude: Sequence[str],
     files: Sequence[str],
+    write_back: bool,
     group: str,
     out: Path | None,
 ) -> None:
@@ -217,5 +223,13 @@ def new_directory(
     if elsewhere and not address:
         raise click.UsageError(msg("cli_new.site_address_needs_address", "--site-address requires --address"))
     directories.prepare(
-        path, unit, parse_virtual_address(address) if address else None, group, file, elsewhere, exclude, files
+        path,
+        unit,
+        parse_virtual_address(address) if address else None,
+        group,
+        file,
+        elsewhere,
+        exclude,
+        files,
+        write_back,
     )

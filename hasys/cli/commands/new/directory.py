@@ -39,6 +39,7 @@ def prepare(
     site_addresses: Sequence[str] = (),
     exclude: Sequence[str] = (),
     file_paths: Sequence[str] = (),
+    write_back: bool = False,
 ) -> None:
     """Check that every server has the directory and the unit, and write the manifest.
 
@@ -49,6 +50,8 @@ def prepare(
     if Path(path).is_file():
         if exclude:
             raise click.UsageError(msg("cli_new.exclude_needs_directory", "--exclude requires a directory"))
+        if write_back:
+            raise click.UsageError(msg("cli_new.write_back_needs_directory", "--write-back requires a directory"))
         path, file_paths = "", (path, *file_paths)
     faults = (path and check_directory(path), unit and check_service_unit(unit), *map(check_exclusion, exclude))
     if fault := next(filter(None, faults), ""):
@@ -68,7 +71,16 @@ def prepare(
     create_and_sync_file(
         file,
         render_manifest(
-            file, path, group, nodes, unit, addresses, both_may_write=both_may_write, exclude=exclude, files=files
+            file,
+            path,
+            group,
+            nodes,
+            unit,
+            addresses,
+            both_may_write=both_may_write,
+            exclude=exclude,
+            files=files,
+            write_back=write_back,
         ),
         PUBLIC_MODE,
     )

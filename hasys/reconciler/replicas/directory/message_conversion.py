@@ -306,7 +306,36 @@ def describe_pending_change(state: State | None, desired: Settings | None) -> st
         directory.exported and directory.name in in_use and not in_use[directory.name].exported
         for directory in desired.directories
     )
-    return NFS_RESTART_NOTICE if is_newly_exported else ""
+    if is_newly_exported:
+        return NFS_RESTART_NOTICE
+    if set(state.write_back) != set(desired.write_back) & in_use.keys():
+        return msg(
+            "agent_directory.write_mode_restart_needed",
+            "the change of 'writeMode' takes effect at the group's next start; run 'hasys switchover {group}', or "
+            "stop and start the group",
+            group=desired.group,
+        )
+    return ""
+
+
+def describe_unused_write_mode(
+    name: str, directories: Iterable[pb.ReplicatedDirectory], desired: Settings | None
+) -> str:
+    """Return a notice if the directory ``name`` asks for write-back mode but cannot use it, otherwise ""."""
+    is_requested = any(
+        item.metadata.name == name and item.spec.write_mode == pb.ReplicatedDirectorySpec.WriteBack
+        for item in directories
+    )
+    if (
+        is_requested
+        and desired is not None
+        and any(item.name == name and item.exported for item in desired.directories)
+    ):
+        return msg(
+            "agent_directory.write_back_exported",
+            "'writeMode: WriteBack' has no effect, because the directory is exported over NFS; remove the field",
+        )
+    return ""
 
 
 def to_monitor_status(state: State | None, error: str, members: Mapping[str, str], node: str) -> DatabaseStatus:

@@ -351,7 +351,8 @@ class WorkerSupervisor:
                 self.state,
                 self.error
                 or self._requests.wait_reason
-                or message_conversion.describe_pending_change(self.state, self._sent_settings),
+                or message_conversion.describe_pending_change(self.state, self._sent_settings)
+                or message_conversion.describe_unused_write_mode(name, self.directories(), self._sent_settings),
             )
             with anyio.move_on_after(PROBE_AFTER_SECONDS):
                 await change_event.wait()
