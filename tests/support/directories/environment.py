@@ -34,6 +34,9 @@ from tests.support.directories.proxy import FaultProxy
 from tests.support.ports import free_port
 
 GROUP = "shop"
+CAPABILITY = "security.capability"
+BIND_LOW_PORTS = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
+NOBODY_UID = 65534
 _EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 """The ioctl ``_IOR('X', 125, __u32)`` of fs/ext4/ioctl.c, and its flag that simulates a power loss."""
 TIMEOUT_SECONDS = 30.0

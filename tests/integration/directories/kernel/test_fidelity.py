@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 import os
-import struct
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.support.directories.environment import create_environment
+from tests.support.directories.environment import BIND_LOW_PORTS, CAPABILITY, NOBODY_UID, create_environment
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
-CAPABILITY = "security.capability"
-BIND_LOW_PORTS = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
-NOBODY_UID = 65534
 
 
 def _write_program(path: Path, size: int) -> None:

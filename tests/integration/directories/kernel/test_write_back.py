@@ -19,8 +19,10 @@ import pytest
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role
 from hasys.directories.fuse import mount
-from tests.integration.directories.kernel.test_fidelity import BIND_LOW_PORTS, CAPABILITY, NOBODY_UID
 from tests.support.directories.environment import (
+    BIND_LOW_PORTS,
+    CAPABILITY,
+    NOBODY_UID,
     TIMEOUT_SECONDS,
     Environment,
     Node,
