@@ -126,6 +126,8 @@ def test_directories(servers: Servers, page: Reader) -> None:
     servers.wait_redundant("data")
     servers["n2"].run("test -f /var/lib/mysql/shop/orders.ibd && ! touch /var/lib/mysql/file")
     servers["n1"].run("sed -i '/firstCopy/a\\  writeMode: WriteBack' data.yaml")
+    page.run_through("--to n2")
+    servers.wait_redundant("data")
     page.run_through("--to n1")
     assert "WriteBack" in run_inline(servers, "n1", "hasys get directories")
     servers.wait_redundant("data")

@@ -1,5 +1,6 @@
 """Tests for the agent's supervision of the replicated directory worker."""
 
+from pathlib import Path
 from types import SimpleNamespace
 
 import anyio
@@ -10,6 +11,7 @@ from hasys.directories.control_protocol import Role
 from hasys.directories.worker_client import WorkerGone
 from hasys.model.in_sync_set import CopySet
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
+from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.replicated_directory import mount_points
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -28,9 +30,11 @@ class UnresponsiveWorker:
         self.received.append(message)
 
 
-@pytest.mark.parametrize("replicas", [1, 2])
-async def test_hung_worker_is_abandoned_only_when_another_replica_exists(monkeypatch, replicas):
-    supervisor = WorkerSupervisor(SimpleNamespace(local=SimpleNamespace(can_take_over=False)), "shop")
+@pytest.mark.parametrize(("replicas", "is_killed"), [(1, False), (2, False), (1, True)])
+async def test_hung_worker_is_abandoned_only_if_killed_or_another_replica_exists(monkeypatch, replicas, is_killed):
+    context = SimpleNamespace(local=SimpleNamespace(can_take_over=False), base_cgroup=Cgroup(Path("unused")))
+    supervisor = WorkerSupervisor(context, "shop")
+    monkeypatch.setattr(Cgroup, "is_alive", lambda _: not is_killed)
     disconnected = []
     monkeypatch.setattr(supervisor, "ensure_running", lambda: None)
     monkeypatch.setattr(mount_points, "disconnect", disconnected.append)
@@ -44,7 +48,7 @@ async def test_hung_worker_is_abandoned_only_when_another_replica_exists(monkeyp
     with anyio.move_on_after(60):
         reason = await supervisor.serve("files", 1, lambda state, error: None)
     assert (has_message(reason, "agent_directory.disk_unresponsive")) == (replicas == 2)
-    assert len(disconnected) == replicas - 1
+    assert len(disconnected) == (is_killed or replicas == 2)
 
 
 @pytest.mark.parametrize(("role", "reported"), [(Role.ENDING, []), (Role.WRITING, ["Broken"])])

@@ -365,7 +365,10 @@ class WorkerSupervisor:
         return reason
 
     async def _abandon_worker_if_hung(self) -> None:
-        """Give up a worker that hangs, provided that another replica can take over."""
+        """Give up a worker that hangs, provided that it was killed or that another replica can take over.
+
+        A killed worker keeps its connections open while one of its threads waits for the worker's own mount.
+        """
         connection, state = self._connection, self.state
         if (
             connection is not None
@@ -376,6 +379,8 @@ class WorkerSupervisor:
             reason = await self._liveness.check(connection, self._sent_settings)
             if reason and state.copies is not None and len(state.copies.members) > 1:
                 self._end_reason = reason
+            elif reason and not Cgroup(self.cgroup).is_alive():
+                self._end_reason = msg("agent_directory.worker_exited", "the directory worker exited")
 
     async def verify_replicas(self) -> tuple[bool, str]:
         """Compare all in-sync replicas byte by byte. Return whether they are identical, and a report."""
