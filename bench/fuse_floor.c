@@ -310,6 +310,7 @@ static void *run_ring(void *cpu)
     char *rings = mmap(NULL, p.cq_off.cqes + p.cq_entries * 32, access, MAP_SHARED, ring, IORING_OFF_SQ_RING);
     char *submissions = mmap(NULL, p.sq_entries * 128, access, MAP_SHARED, ring, IORING_OFF_SQES);
     atomic_uint *sq_tail = (void *)(rings + p.sq_off.tail), *cq_head = (void *)(rings + p.cq_off.head);
+    atomic_uint *sq_head = (void *)(rings + p.sq_off.head);
     for (int i = 0;; i++) {
         RingEntry *entry;
         if (i < count) {
@@ -319,7 +320,7 @@ static void *run_ring(void *cpu)
             entry->buffers[1] = (struct iovec){aligned_alloc(4096, MAX_IO), MAX_IO};
         } else {
             i = count;
-            while (syscall(SYS_io_uring_enter, ring, count, 1, IORING_ENTER_GETEVENTS, NULL, 0) < 0
+            while (syscall(SYS_io_uring_enter, ring, *sq_tail - *sq_head, 1, IORING_ENTER_GETEVENTS, NULL, 0) < 0
                    || *cq_head == *(atomic_uint *)(rings + p.cq_off.tail)) {}
             struct io_uring_cqe done = ((struct io_uring_cqe *)(rings + p.cq_off.cqes))[*cq_head & (p.cq_entries - 1)];
             ++*cq_head;
