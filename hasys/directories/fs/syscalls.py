@@ -223,7 +223,7 @@ def read_directory(directory: int, start: int, size: int) -> Iterator[tuple[int,
         count = _getdents(directory, _dirent_buffer, min(size, len(_dirent_buffer)) if size else len(_dirent_buffer))
         if count < 0:
             raise _oserror_from_errno()
-        entries, offset = _dirent_buffer.raw[:count], 0
+        entries, offset = ctypes.string_at(_dirent_buffer, count), 0
         while offset < count:
             inode, next_position, length, kind = _DIRENT.unpack_from(entries, offset)
             yield inode, next_position, kind, entries[offset + 19 : entries.index(0, offset + 19)]

@@ -51,7 +51,8 @@ class EventLoop:
             syncs = self.syncs = AsyncFsync() if native.DISABLED_REASON else native.extension.Syncs()
             self.watch(syncs.fd, lambda _: syncs.done(), READABLE | select.EPOLLET)
         self._thread_id: int | None = None
-        self._stopped = False
+        self.stopped = False
+        """Whether :meth:`stop` was called. The native fast path reads this by name."""
 
     def watch(self, fd: int, handler: Callable[[int], None], events: int = READABLE) -> None:
         """Call ``handler`` with the events whenever the descriptor has some. Another call replaces the registration."""
@@ -128,20 +129,28 @@ class EventLoop:
     def run(self) -> None:
         """Run the loop until :meth:`stop` is called."""
         self._thread_id = threading.get_ident()
-        handlers, poll = self._handlers, self._epoll.poll
-        while not self._stopped:
-            for fd, events in poll(self._poll_timeout(), _MAX_EVENTS):
-                handler = handlers.get(fd)
-                if handler is not None:  # an earlier handler of this iteration may have removed it
-                    handler(events)
+        while not self.stopped:
+            if native.DISABLED_REASON:
+                self._handle_events()
+            else:
+                native.extension.handle_events(
+                    self, self._epoll.fileno(), self._handlers, self._callbacks, self._timers
+                )
             for _ in range(len(self._callbacks)):
                 self._callbacks.popleft()()
             if self._timers:
                 self._run_due_timers()
 
+    def _handle_events(self) -> None:
+        """Wait for events until the next callback or timer is due, and call their handlers."""
+        for fd, events in self._epoll.poll(self._poll_timeout(), _MAX_EVENTS):
+            handler = self._handlers.get(fd)
+            if handler is not None:  # an earlier handler of this iteration may have removed it
+                handler(events)
+
     def stop(self) -> None:
         """Stop the loop after the current iteration."""
-        self._stopped = True
+        self.stopped = True
 
     def close(self) -> None:
         """Release the resources of a stopped loop. This waits for the jobs that are still running in threads."""

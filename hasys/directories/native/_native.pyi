@@ -5,13 +5,14 @@ The extension handles only the common cases. Everything else goes through the sa
 
 import ssl
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from types import ModuleType
 from typing import Any, TypeAlias
 
 from hasys.directories.fs.tree import Node, Tree
 from hasys.directories.fuse.async_fsync import AsyncFsync
 from hasys.directories.fuse.connection import FuseConnection
+from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.pending_writes import PendingWrites
@@ -39,6 +40,7 @@ class Pipe:
         pending: PendingWrites | None,
         syncs: Syncs | None,
     ) -> Pipe: ...
+    def encrypt_gathered(self) -> None: ...
     def take(self) -> int: ...
     def process(self, link: TlsLink, received: Callable[[TlsLink, int, Any], None]) -> bool: ...
     def set_handler(self, link: TlsLink, received: Callable[[TlsLink, int, Any], None]) -> None: ...
@@ -65,6 +67,16 @@ class Requests:
 
 class Syncs(AsyncFsync):
     """A replacement for :class:`hasys.directories.fuse.async_fsync.AsyncFsync` that runs fsync in threads."""
+
+def handle_events(
+    loop: EventLoop,
+    epoll_fd: int,
+    handlers: dict[int, Callable[[int], None]],
+    callbacks: Sized,
+    timers: list[tuple[float, int, Callable[[], None]]],
+    /,
+) -> None:
+    """Wait for events and call their handlers, until a callback or a timer is due or the loop has been stopped."""
 
 def entries(
     directory: int,

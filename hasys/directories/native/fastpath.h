@@ -27,7 +27,7 @@ enum { FILES_IDS, FILES_WRITTEN, FILES_TREE };  /* The items of an entry of Fast
 /* The Python attribute names that this module uses. Each is interned once, as s_NAME. */
 #define NAMES(X) \
     X(absent_xattrs) X(add_created) X(birth_time) X(directories) X(drop_if_unused) X(get_or_assign_id) X(lookups) \
-    X(new_id) X(nodes) X(parent) X(push_soon) X(refs) X(root) \
+    X(new_id) X(nodes) X(parent) X(push_soon) X(push_timer_running) X(refs) X(root) X(stopped) \
     X(add) X(append) X(blocked) X(checkpoints) X(confirmed) X(cover) X(done) X(durable) X(extents) X(fail) X(fd) \
     X(file) X(flush) X(flushed) X(flushes) X(followed) X(handle) X(id) X(inner) X(is_idle) X(join) X(keep) X(kind) \
     X(link) X(located) X(name) X(needed) X(newest) X(number) X(open) X(pipe) X(popleft) X(push) X(ready) X(receivers) \
@@ -52,6 +52,9 @@ typedef struct {
     size_t cipher_end;                 /* The number of bytes in `cipher`. */
     size_t start, end, capacity;       /* In `plain`: the offset of the next frame, the end of the data, the size. */
     size_t frame_size;                 /* The size of the next frame, as far as it is known. */
+    char gathered[TLS_RECORD];         /* Small frames that will share a TLS record. */
+    size_t gathered_size;
+    int encrypted;                     /* A record was encrypted since the last pipe_flush_soon(). */
 } Pipe;
 
 #define PREDICTOR_FILES 16             /* The number of files whose recent writes are tracked. */
@@ -125,6 +128,7 @@ void digest_init(Digest *self);
 void digest_update(Digest *self, const void *data, size_t size);
 void digest_final(Digest *self, char result[8]);
 
+PyObject *handle_events(PyObject *module, PyObject *arguments);
 PyObject *scan_entries(PyObject *module, PyObject *arguments);
 PyObject *pipe_receive(PyObject *self, PyObject *unused);
 PyObject *pipe_process(PyObject *self, PyObject *arguments);
@@ -193,5 +197,7 @@ int pipe_send(PyObject *link, const char *header, size_t header_size, const char
 int pipe_send_empty(PyObject *link, enum frame_kind kind, uint64_t number);
 /* Send the frames that are buffered. */
 int pipe_flush(PyObject *link);
+/* Send them as TlsLink.push_soon does. */
+int pipe_flush_soon(PyObject *link);
 
 #endif

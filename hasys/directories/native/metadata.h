@@ -29,7 +29,9 @@ int succeeded(PyObject *result);
 /* Return 0 to let Python repeat the operation, which reports an OSError itself. Return -1 for any other exception. */
 int decline(void);
 
-/* Fill in `result` and return 1 if the node qualifies as an OpenNode. The descriptor is valid as in Tree.open. */
+/* Fill in `result` and return 1 if the node qualifies as an OpenNode. */
+int find_open_node(PyObject *node, OpenNode *result);
+/* Do the same after Tree.open, which also limits the number of descriptors and keeps this one during the next calls. */
 int open_node(PyObject *tree, PyObject *node, OpenNode *result);
 /* Return whether a name is valid, and is neither reserved nor too long. */
 int is_ordinary_name(const char *name, size_t size);
@@ -41,6 +43,8 @@ PyObject *register_object(PyObject *tree, const OpenNode *parent, const char *na
                           const struct stat *info);
 /* Remove an object whose creation could not be completed, and close `fd`. */
 void undo_create(int directory, const char *name, mode_t mode, int fd);
+/* Return a borrowed reference to the node of an entry if it is in use under this name, or NULL. */
+PyObject *find_known_entry(PyObject *tree, PyObject *parent, const char *name, uint64_t inode);
 /* Find the object whose only name is `name`, and open it. */
 int open_entry(PyObject *tree, const OpenNode *parent, const char *name, OpenNode *result);
 /* Remove that name like create_remove_rename.remove. Return -1 with an exception set if the tree was not updated. */

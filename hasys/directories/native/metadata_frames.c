@@ -101,11 +101,11 @@ static int apply_attributes(Pipe *pipe, Reader *reader)
     const char *id = read_id(reader);
     Optional mode = read_optional(reader), uid = read_optional(reader), gid = read_optional(reader);
     Optional size = read_optional(reader), atime = read_optional(reader), mtime = read_optional(reader);
-    PyObject *files;
+    PyObject *files, *node = find_by_id(pipe, id, &files);
     OpenNode object;
     struct stat info;
     if (!is_complete(reader) || size.present || mode.value & ~07777LL || !is_owner_id(uid.value)
-        || !is_owner_id(gid.value) || !open_by_id(pipe, id, &files, &object))
+        || !is_owner_id(gid.value) || !find_open_node(node, &object))
         return 0;
     int applied;
     Py_BEGIN_ALLOW_THREADS

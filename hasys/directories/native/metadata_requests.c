@@ -6,10 +6,12 @@
 
 #include "metadata.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <linux/fuse.h>
+#include <stddef.h>
 #include <string.h>
 #include <sys/fsuid.h>
 #include <sys/xattr.h>
@@ -18,6 +20,7 @@
 #define CACHE_SECONDS 3600             /* See hasys/directories/fuse/protocol.py. */
 #define ALL_XATTRS_ABSENT 7            /* See ABSENT_XATTR_BITS in hasys/directories/fs/tree.py. */
 #define DEFAULT_ACL_ABSENT 4
+#define LISTING_BYTES 65536            /* The largest reply to READDIR. */
 #define TIME_ATTRIBUTES (FATTR_ATIME | FATTR_MTIME | FATTR_ATIME_NOW | FATTR_MTIME_NOW)
 
 /* The frames of one request, encoded as in hasys/directories/protocol/wire.py. They share one TLS record. */
@@ -199,6 +202,62 @@ static int get_attributes(Requests *self, const struct fuse_in_header *header)
     return reply_now(self, header->unique, 0, &out, sizeof out);
 }
 
+/* Look up one entry for READDIRPLUS. After an error, `out` stays empty and the kernel sends a LOOKUP later. */
+static int look_up_entry(Requests *self, PyObject *directory, const char *name, struct fuse_entry_out *out)
+{
+    struct stat info;
+    long long fd = get_int_attr(directory, s_file);
+    int found;
+    Py_BEGIN_ALLOW_THREADS
+    found = fstatat((int)fd, name, &info, AT_SYMLINK_NOFOLLOW) == 0;
+    Py_END_ALLOW_THREADS
+    PyObject *node = found && !PyErr_Occurred() ? find_known_entry(self->tree, directory, name, info.st_ino) : NULL;
+    if (found && node == NULL && !PyErr_Occurred()
+        && succeeded(PyObject_CallMethod(self->tree, "lookup", "Oy", directory, name)))
+        node = find_by_number(self->nodes, info.st_ino);
+    long long lookups = node == NULL ? -1 : get_int_attr(node, s_lookups);
+    if (lookups < 0 || set_int_attr(node, s_lookups, (uint64_t)lookups + 1) < 0)
+        return decline();
+    *out = (struct fuse_entry_out){.nodeid = info.st_ino, .entry_valid = CACHE_SECONDS, .attr_valid = CACHE_SECONDS,
+                                   .attr = encode_attributes(&info)};
+    return 0;
+}
+
+/* Handle READDIR and READDIRPLUS below the root, which alone has hidden names. */
+static int read_directory(Requests *self, const struct fuse_in_header *header, const char *body, size_t body_size)
+{
+    const struct fuse_read_in *in = (const struct fuse_read_in *)body;
+    PyObject *node = body_size < sizeof *in ? NULL : find_node(self, header->nodeid);
+    if (node == NULL || is_attr_same(self->tree, s_root, node) != 0 || in->size < PAGE_BYTES
+        || !succeeded(PyObject_CallMethodObjArgs(self->tree, s_open, node, NULL)))
+        return 0;
+    _Alignas(8) char entries[LISTING_BYTES], out[LISTING_BYTES];
+    size_t limit = in->size < sizeof out ? in->size : sizeof out, used = 0;
+    size_t prefix = header->opcode == FUSE_READDIRPLUS ? sizeof(struct fuse_entry_out) : 0;
+    long long fd = get_int_attr(node, s_file);
+    ssize_t count;
+    Py_BEGIN_ALLOW_THREADS
+    count = lseek((int)fd, (off_t)in->offset, SEEK_SET) < 0 ? -1 : getdents64((int)fd, entries, limit);
+    Py_END_ALLOW_THREADS
+    for (ssize_t offset = 0; offset < count;) {
+        const struct dirent64 *entry = (const struct dirent64 *)(entries + offset);
+        size_t length = strlen(entry->d_name), size = prefix + FUSE_DIRENT_ALIGN(FUSE_NAME_OFFSET + length);
+        if (used + sizeof(struct fuse_entry_out) + FUSE_NAME_OFFSET + length + 8 > limit)
+            break;
+        memset(out + used, 0, size);
+        if (prefix && strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0
+            && look_up_entry(self, node, entry->d_name, (struct fuse_entry_out *)(out + used)) < 0)
+            return -1;
+        struct fuse_dirent *dirent = (struct fuse_dirent *)(out + used + prefix);
+        *dirent = (struct fuse_dirent){entry->d_ino, (uint64_t)entry->d_off, (uint32_t)length, entry->d_type};
+        memcpy(dirent->name, entry->d_name, length);
+        used += size;
+        offset += entry->d_reclen;
+    }
+    int result = count < 0 ? 0 : reply_now(self, header->unique, 0, out, used);
+    return result > 0 && used && call_no_args(self->on_node_added) < 0 ? -1 : result;
+}
+
 /* Handle a GETXATTR of an attribute that is known to be absent. The kernel sends one before a write or a chown. */
 static int get_xattr(Requests *self, const struct fuse_in_header *header, const char *name)
 {
@@ -221,41 +280,54 @@ static struct timespec requested_time(uint32_t is_set, uint32_t is_now, uint64_t
     return (struct timespec){(time_t)seconds, is_now ? UTIME_NOW : is_set ? (long)nanoseconds : UTIME_OMIT};
 }
 
-/* Change the attributes of an object with one name, and store its new status in `info`. Python can repeat any step. */
-static int change_attributes(const OpenNode *object, const struct fuse_setattr_in *in, struct stat *info)
+/* Change the attributes of an object without hard links, and store its new status in `info`. Python can repeat any
+   step. */
+static int change_attributes(int fd, const struct fuse_setattr_in *in, struct stat *info)
 {
-    int fd = object->fd;
     uint32_t valid = in->valid;
     const struct timespec times[] = {
         requested_time(valid & FATTR_ATIME, valid & FATTR_ATIME_NOW, in->atime, in->atimensec),
         requested_time(valid & FATTR_MTIME, valid & FATTR_MTIME_NOW, in->mtime, in->mtimensec)};
-    return fstat(fd, info) == 0 && (object->kind == DIRECTORY || info->st_nlink == 1)
+    int changed;
+    Py_BEGIN_ALLOW_THREADS
+    changed = fstat(fd, info) == 0 && (S_ISDIR(info->st_mode) || info->st_nlink <= 1)
            && (!(valid & (FATTR_UID | FATTR_GID))
                || fchown(fd, valid & FATTR_UID ? in->uid : -1u, valid & FATTR_GID ? in->gid : -1u) == 0)
            && (!(valid & FATTR_MODE) || fchmod(fd, in->mode & 07777) == 0)
            && (!(valid & TIME_ATTRIBUTES) || futimens(fd, times) == 0) && fstat(fd, info) == 0;
+    Py_END_ALLOW_THREADS
+    return changed;
+}
+
+/* Change an object that has no name any more, and is therefore not replicated. With the write-back cache, the kernel
+   sends the times of every file that it has removed. */
+static int set_local_attributes(Requests *self, uint64_t unique, PyObject *node, const struct fuse_setattr_in *in)
+{
+    long long fd = get_int_attr(node, s_file), kind = fd < 0 ? -1 : get_int_attr(node, s_kind);
+    struct stat info;
+    if ((kind != REGULAR_FILE && kind != DIRECTORY) || !change_attributes((int)fd, in, &info))
+        return 0;
+    struct fuse_attr_out out = {.attr_valid = CACHE_SECONDS, .attr = encode_attributes(&info)};
+    return reply_now(self, unique, 0, &out, sizeof out);
 }
 
 /* Handle a SETATTR that does not change the size. */
 static int set_attributes(Requests *self, const struct fuse_in_header *header, const char *body, size_t size)
 {
     const struct fuse_setattr_in *in = (const struct fuse_setattr_in *)body;
+    PyObject *node = find_node(self, header->nodeid);
+    if (node == NULL || size < sizeof *in || in->valid & FATTR_SIZE || !is_time_in_range(in->atime, in->atimensec)
+        || !is_time_in_range(in->mtime, in->mtimensec))
+        return 0;
+    if (borrow_attr(node, s_name) == Py_None)
+        return set_local_attributes(self, header->unique, node, in);
     OpenNode object;
     Frames frames;
-    if (size < sizeof *in || in->valid & FATTR_SIZE || !is_time_in_range(in->atime, in->atimensec)
-        || !is_time_in_range(in->mtime, in->mtimensec)
-        || !open_node(self->tree, find_node(self, header->nodeid), &object))
-        return 0;
-    PyObject *parent = borrow_attr(object.node, s_parent);
-    if (parent == Py_None || !is_directory_logged(self, borrow_attr(parent, s_id)) || !is_plain_stream(self, object.id)
-        || !start_frames(self, &frames))
-        return 0;
     struct stat info;
-    int changed;
-    Py_BEGIN_ALLOW_THREADS
-    changed = change_attributes(&object, in, &info);
-    Py_END_ALLOW_THREADS
-    if (!changed)
+    PyObject *parent = find_open_node(node, &object) ? borrow_attr(node, s_parent) : NULL;
+    if (parent == NULL || parent == Py_None || !is_directory_logged(self, borrow_attr(parent, s_id))
+        || !is_plain_stream(self, object.id) || !start_frames(self, &frames)
+        || !change_attributes(object.fd, in, &info))
         return 0;
     put_attributes(&frames, object.id, &info, 1, (in->valid & FATTR_ATIME) != 0);
     if (!(in->valid & (FATTR_MODE | FATTR_UID | FATTR_GID)))
@@ -363,25 +435,43 @@ static int remove_name(Requests *self, const struct fuse_in_header *header, cons
     return replicate(self, &frames, header->unique, NULL, 0);
 }
 
-/* Handle a FORGET that releases the last lookups of an object, like NamespaceHandlers.forget. */
-static int forget(Requests *self, const struct fuse_in_header *header, const char *body, size_t size)
+/* Release lookups of a node, like NamespaceHandlers._forget. Return 0 with an exception set. */
+static int forget_node(Requests *self, uint64_t node_id, uint64_t count)
 {
-    const struct fuse_forget_in *in = (const struct fuse_forget_in *)body;
-    PyObject *node = size < sizeof *in || header->nodeid == FUSE_ROOT_ID ? NULL : find_node(self, header->nodeid);
-    if (node == NULL || is_attr_same(self->tree, s_root, node) != 0
-        || get_int_attr(node, s_lookups) != (long long)in->nlookup)
+    PyObject *node = find_node(self, node_id);
+    if (node == NULL || node == borrow_attr(self->tree, s_root))
+        return !PyErr_Occurred();
+    long long lookups = get_int_attr(node, s_lookups) - (long long)count;
+    if (PyErr_Occurred() || set_int_attr(node, s_lookups, lookups < 0 ? 0 : (uint64_t)lookups) < 0)
         return 0;
+    if (lookups > 0)
+        return 1;
     PyObject *id = borrow_attr(node, s_id);
     Frames frames;
-    if (id == NULL || !PyBytes_Check(id) || PyBytes_Size(id) != ID_BYTES || !is_plain_stream(self, id)
-        || !start_frames(self, &frames))
+    int sent = id != NULL;
+    if (sent && id != Py_None && is_plain_stream(self, id)) {
+        sent = start_frames(self, &frames) && PySet_Discard(borrow_attr(self->stream, s_located), id) >= 0;
+        start_frame(&frames, FORGOTTEN, id);
+        sent = sent && send_frames(self, &frames);
+    } else if (sent && id != Py_None)
+        sent = !PyErr_Occurred() && succeeded(PyObject_CallMethod(self->primary, "forget", "O", id));
+    return sent && succeeded(PyObject_CallMethodObjArgs(self->tree, s_drop_if_unused, node, NULL));
+}
+
+/* Handle FORGET and BATCH_FORGET, which have no reply. */
+static int forget(Requests *self, const struct fuse_in_header *header, const char *body, size_t size)
+{
+    const struct fuse_batch_forget_in *batch = (const struct fuse_batch_forget_in *)body;
+    const struct fuse_forget_one *nodes = (const struct fuse_forget_one *)(batch + 1);
+    if (size < sizeof *batch)
         return 0;
-    start_frame(&frames, FORGOTTEN, id);
-    PyObject *located = borrow_attr(self->stream, s_located);
-    return located != NULL && PySet_Discard(located, id) >= 0 && set_int_attr(node, s_lookups, 0) == 0
-           && send_frames(self, &frames)
-           && succeeded(PyObject_CallMethodObjArgs(self->tree, s_drop_if_unused, node, NULL))
-           ? HANDLED_AND_ANSWERED : -1;
+    if (header->opcode == FUSE_FORGET)
+        return forget_node(self, header->nodeid, ((const struct fuse_forget_in *)body)->nlookup)
+               ? HANDLED_AND_ANSWERED : -1;
+    for (size_t i = 0; i < batch->count && i < (size - sizeof *batch) / sizeof *nodes; i++)
+        if (!forget_node(self, nodes[i].nodeid, nodes[i].nlookup))
+            return -1;
+    return HANDLED_AND_ANSWERED;
 }
 
 static int dispatch(Requests *self, const struct fuse_in_header *header, const char *body, size_t size)
@@ -394,6 +484,9 @@ static int dispatch(Requests *self, const struct fuse_in_header *header, const c
         return look_up(self, header, get_name(body, size, 0));
     case FUSE_GETATTR:
         return get_attributes(self, header);
+    case FUSE_READDIR:
+    case FUSE_READDIRPLUS:
+        return read_directory(self, header, body, size);
     case FUSE_GETXATTR:
         return get_xattr(self, header, get_name(body, size, sizeof(struct fuse_getxattr_in)));
     case FUSE_SETATTR:
@@ -408,6 +501,7 @@ static int dispatch(Requests *self, const struct fuse_in_header *header, const c
     case FUSE_RMDIR:
         return remove_name(self, header, get_name(body, size, 0));
     case FUSE_FORGET:
+    case FUSE_BATCH_FORGET:
         return forget(self, header, body, size);
     default:
         return 0;

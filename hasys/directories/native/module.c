@@ -68,6 +68,7 @@ size_t pwrite_all(int fd, const char *data, size_t size, off_t offset)
 
 static PyMethodDef functions[] = {
     {"entries", scan_entries, METH_VARARGS, "See Bulk.entries."},
+    {"handle_events", handle_events, METH_VARARGS, "Repeat EventLoop._handle_events until the loop has other work."},
     {NULL, NULL, 0, NULL},
 };
 static struct PyModuleDef definition = {

@@ -30,17 +30,22 @@ int decline(void)
     return 0;
 }
 
-int open_node(PyObject *tree, PyObject *node, OpenNode *result)
+int find_open_node(PyObject *node, OpenNode *result)
 {
     if (node == NULL || borrow_attr(node, s_inner) != Py_None || is_attr_same(node, s_name, Py_None) != 0)
         return 0;
     long long kind = get_int_attr(node, s_kind);
     PyObject *id = kind == REGULAR_FILE || kind == DIRECTORY ? borrow_attr(node, s_id) : NULL;
-    if (id == NULL || !PyBytes_Check(id) || PyBytes_Size(id) != ID_BYTES
-        || !succeeded(PyObject_CallMethodObjArgs(tree, s_open, node, NULL)))
+    if (id == NULL || !PyBytes_Check(id) || PyBytes_Size(id) != ID_BYTES)
         return 0;
     *result = (OpenNode){node, id, (int)get_int_attr(node, s_file), (int)kind};
     return result->fd >= 0;
+}
+
+int open_node(PyObject *tree, PyObject *node, OpenNode *result)
+{
+    return node != NULL && succeeded(PyObject_CallMethodObjArgs(tree, s_open, node, NULL))
+           && find_open_node(node, result);
 }
 
 int is_ordinary_name(const char *name, size_t size)
@@ -101,6 +106,16 @@ PyObject *register_object(PyObject *tree, const OpenNode *parent, const char *na
     return NULL;
 }
 
+PyObject *find_known_entry(PyObject *tree, PyObject *parent, const char *name, uint64_t inode)
+{
+    PyObject *node = find_by_number(borrow_attr(tree, s_nodes), inode);
+    if (node == NULL || borrow_attr(node, s_parent) != parent
+        || get_int_attr(node, s_lookups) + get_int_attr(node, s_refs) <= 0)
+        return NULL;
+    PyObject *known = borrow_attr(node, s_name);
+    return known != NULL && PyBytes_Check(known) && strcmp(PyBytes_AsString(known), name) == 0 ? node : NULL;
+}
+
 int open_entry(PyObject *tree, const OpenNode *parent, const char *name, OpenNode *result)
 {
     struct stat info;
@@ -110,13 +125,8 @@ int open_entry(PyObject *tree, const OpenNode *parent, const char *name, OpenNod
     Py_END_ALLOW_THREADS
     if (!found || (!S_ISDIR(info.st_mode) && info.st_nlink != 1))
         return 0;
-    PyObject *node = find_by_number(borrow_attr(tree, s_nodes), info.st_ino);
-    if (node == NULL || borrow_attr(node, s_parent) != parent->node
-        || get_int_attr(node, s_lookups) + get_int_attr(node, s_refs) <= 0)
-        return 0;
-    PyObject *known_name = borrow_attr(node, s_name);
-    return known_name != NULL && PyBytes_Check(known_name) && strcmp(PyBytes_AsString(known_name), name) == 0
-           && succeeded(PyObject_CallMethodObjArgs(tree, s_get_or_assign_id, node, NULL))
+    PyObject *node = find_known_entry(tree, parent->node, name, info.st_ino);
+    return node != NULL && succeeded(PyObject_CallMethodObjArgs(tree, s_get_or_assign_id, node, NULL))
            && open_node(tree, node, result);
 }
 

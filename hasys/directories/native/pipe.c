@@ -132,15 +132,32 @@ static int send_encrypted(Pipe *self)
     return result;
 }
 
-/* Encrypt a frame. The caller holds the lock. Return 1 if the socket cannot accept all of it now. */
+static void gather(Pipe *self, const char *data, size_t size)
+{
+    memcpy(self->gathered + self->gathered_size, data, size);
+    self->gathered_size += size;
+}
+
+/* Encrypt the gathered frames. The caller holds the lock. */
+static int encrypt_gathered(Pipe *self)
+{
+    size_t size = self->gathered_size;
+    self->gathered_size = 0;
+    self->encrypted = 1;
+    return size ? call_with_buffer(self->tls_write, self->gathered, size) : 0;
+}
+
+/* Encrypt a frame after the gathered ones. The caller holds the lock. Return 1 if the socket cannot accept all
+   of it now. */
 static int encrypt_frame(Pipe *self, const char *header, size_t header_size, const char *data, size_t size)
 {
-    char first_record[TLS_RECORD];
-    size_t offset = size < TLS_RECORD - header_size ? size : TLS_RECORD - header_size;
+    if (self->gathered_size + header_size > TLS_RECORD && encrypt_gathered(self) < 0)
+        return -1;
+    gather(self, header, header_size);
+    size_t space = TLS_RECORD - self->gathered_size, offset = size < space ? size : space;
     int blocked = 0;
-    memcpy(first_record, header, header_size);
-    memcpy(first_record + header_size, data, offset);
-    if (call_with_buffer(self->tls_write, first_record, header_size + offset) < 0)
+    gather(self, data, offset);
+    if (encrypt_gathered(self) < 0)
         return -1;
     while (offset < size) {
         size_t chunk = size - offset < CHUNK_BYTES ? size - offset : CHUNK_BYTES;
@@ -199,6 +216,12 @@ int pipe_send(PyObject *link, const char *header, size_t header_size, const char
     Pipe *self = get_pipe(link);
     if (self == NULL)
         return PyErr_Occurred() ? -1 : send_in_python(link, header, header_size, data, size);
+    if (!flush && self->gathered_size + header_size + size <= TLS_RECORD) {
+        gather(self, header, header_size);
+        gather(self, data, size);
+        Py_DECREF(self);
+        return 0;
+    }
     int result = call_no_args(self->acquire);
     if (result == 0) {
         long long backlog = get_int_attr(self->sock, s_unsent_bytes);  /* Another thread sends keep-alives. */
@@ -233,12 +256,28 @@ int pipe_flush(PyObject *link)
     int result = call_no_args(self->acquire);
     if (result == 0) {
         long long backlog = get_int_attr(self->sock, s_unsent_bytes);
-        result = backlog < 0 ? -1 : backlog ? 1 : send_encrypted(self);
+        result = backlog < 0 || encrypt_gathered(self) < 0 ? -1 : backlog ? 1 : send_encrypted(self);
         if (call_cleanup(self->release) < 0)
-            result = -1;
+            result = fail_link(link);
     }
     Py_DECREF(self);
     return result > 0 ? flush_in_python(link) : result;
+}
+
+int pipe_flush_soon(PyObject *link)
+{
+    Pipe *self = get_pipe(link);
+    if (self == NULL && PyErr_Occurred())
+        return -1;
+    int scheduled = self == NULL || self->encrypted ? 0 : is_attr_same(link, s_push_timer_running, Py_True);
+    if (self != NULL)
+        self->encrypted = 0;
+    Py_XDECREF((PyObject *)self);
+    if (scheduled)
+        return scheduled < 0 ? -1 : 0;
+    PyObject *result = PyObject_CallMethodObjArgs(link, s_push_soon, NULL);
+    Py_XDECREF(result);
+    return result == NULL ? -1 : 0;
 }
 
 /* set_handler(link, received) */
@@ -255,7 +294,14 @@ static PyObject *pipe_set_handler(PyObject *object, PyObject *arguments)
     Py_RETURN_NONE;
 }
 
+static PyObject *pipe_encrypt_gathered(PyObject *object, PyObject *unused)
+{
+    (void)unused;
+    return encrypt_gathered((Pipe *)object) < 0 ? NULL : Py_NewRef(Py_None);
+}
+
 static PyMethodDef methods[] = {
+    {"encrypt_gathered", pipe_encrypt_gathered, METH_NOARGS, "Encrypt the small frames that are still buffered."},
     {"take", pipe_receive, METH_NOARGS, "Read from the socket. Return the byte count, or 0 if the peer closed it."},
     {"process", pipe_process, METH_VARARGS, "Decrypt the received data, and handle or dispatch each frame."},
     {"set_handler", pipe_set_handler, METH_VARARGS, "Set the link and the callback to which `ready` passes frames."},

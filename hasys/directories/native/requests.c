@@ -450,9 +450,7 @@ static int flush_links(Requests *self, int now)
     int result = receivers == NULL ? -1 : 0;
     for (Py_ssize_t i = 0; result == 0 && i < PyTuple_Size(receivers); i++) {
         PyObject *link = PyObject_GetAttr(PyTuple_GetItem(receivers, i), s_link);
-        PyObject *scheduled = link == NULL || now ? NULL : PyObject_CallMethodObjArgs(link, s_push_soon, NULL);
-        result = link != NULL && now ? pipe_flush(link) : scheduled == NULL ? -1 : 0;
-        Py_XDECREF(scheduled);
+        result = link == NULL ? -1 : now ? pipe_flush(link) : pipe_flush_soon(link);
         Py_XDECREF(link);
     }
     Py_XDECREF(receivers);

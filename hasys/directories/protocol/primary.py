@@ -37,7 +37,7 @@ class Primary:
     :meth:`on_connected`. It calls :meth:`tick` several times a second, and :meth:`run_background_step` for as long
     as there is work.
 
-    The native fast path accesses ``checkpoints``, ``durable``, :meth:`flushed`, :meth:`new_id` and
+    The native fast path accesses ``checkpoints``, ``durable``, :meth:`flushed`, :meth:`forget`, :meth:`new_id` and
     :meth:`resend_range` by name.
     """
 

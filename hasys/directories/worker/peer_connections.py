@@ -107,8 +107,8 @@ def _start_tls(sock: socket.socket, settings: Settings, *nodes: str, server: boo
 class TlsLink:
     """Implements :class:`hasys.directories.protocol.environment_interfaces.Link` over TLS.
 
-    The native fast path accesses ``open``, ``pipe``, ``is_idle``, :meth:`send`, :meth:`push`, :meth:`push_soon`,
-    :meth:`fail`, :meth:`ready` and :meth:`on_native_read` by name.
+    The native fast path accesses ``open``, ``pipe``, ``is_idle``, ``push_timer_running``, :meth:`send`, :meth:`push`,
+    :meth:`push_soon`, :meth:`fail`, :meth:`ready` and :meth:`on_native_read` by name.
     """
 
     def __init__(
@@ -141,7 +141,7 @@ class TlsLink:
         self._failed = False
         self._push_scheduled = self._awaiting_writable = False
         """Whether a push is scheduled for the end of this iteration, and whether the socket's send buffer is full."""
-        self._push_timer_running = False
+        self.push_timer_running = False
         self.pipe = None if native.DISABLED_REASON else sock.pipe(self._lock, hooks, loop.syncs)
         self._io_handler = self.ready
         if self.pipe is not None:
@@ -159,6 +159,8 @@ class TlsLink:
         try:
             with self._lock:  # held until the whole frame is encrypted
                 self.is_idle = False
+                if self.pipe is not None:
+                    self.pipe.encrypt_gathered()  # these frames come first
                 for part in parts:
                     for piece in (part,) if len(part) <= _PUSH_BYTES else _split_into_chunks(part):
                         self._sock.encrypt(piece)
@@ -231,20 +233,21 @@ class TlsLink:
         """Send the queued frames within a few milliseconds, or now if they are enough for an efficient send."""
         if self._sock.bytes_since_last_push >= _PUSH_BYTES:
             self.push()
-        elif not self._push_timer_running:
-            self._push_timer_running = True
+        elif not self.push_timer_running:
+            self.push_timer_running = True
             self._loop.call_later(_PUSH_DELAY_SECONDS, self._on_push_timer)
 
     def _on_push_timer(self) -> None:
-        self._push_timer_running = False
+        self.push_timer_running = False
         self.push()
 
     def _flush_socket_with_lock_held(self) -> None:
         try:
+            if self.pipe is not None:
+                self.pipe.encrypt_gathered()
             self._sock.push()
         except OSError as e:
-            reason = str(e)
-            self._loop.call_soon(lambda: self._close_and_report_broken(reason))
+            self.fail(e)
 
     # ------------------------------------------------------------ receiving
     def ready(self, events: int) -> None:

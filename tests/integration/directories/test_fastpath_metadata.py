@@ -8,6 +8,7 @@ import random
 import re
 import socket
 import stat
+import sys
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
@@ -160,16 +161,16 @@ class Active(Replica):
         self._kernel, device = map(stack.enter_context, socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET))
         self._kernel.setblocking(False)
         device.setblocking(False)
-        connection = FuseConnection(device.fileno(), lambda: None, early)
+        self.connection = connection = FuseConnection(device.fileno(), lambda: None, early)
         context = RequestContext(self.disk, primary, connection, lambda _: False)
         limiter = CacheLimiter(context, self.loop)
         self.in_python: Counter[int] = Counter()
         for op, handler in (NamespaceHandlers(context, limiter).handlers | AttributeHandlers(context).handlers).items():
             connection.handlers[op] = lambda *args, op=op, run=handler: (self.in_python.update([op]), run(*args))[1]
-        self._ready = connection.ready
+        self.ready = connection.ready
         if fast:
             state = self.tree.nodes, self.disk.unsynced_files, primary, primary.stream, primary.pending
-            self._ready = native.extension.Requests(connection, *state, None, self.tree, limiter.check).ready
+            self.ready = native.extension.Requests(connection, *state, None, self.tree, limiter.check).ready
         self.known = [fuse.ROOT_NODE]
         """One node ID for each lookup that the kernel holds."""
 
@@ -182,7 +183,7 @@ class Active(Replica):
         self._kernel.send(
             fuse.IN_HEADER.pack(fuse.IN_HEADER.size + len(body), op, 1, node, caller, caller, 1, 0, 0) + body
         )
-        self._ready(0)
+        self.ready(0)
         for early in (True, False):
             with suppress(BlockingIOError):
                 reply = self._kernel.recv(1 << 16)
@@ -205,15 +206,23 @@ class Active(Replica):
             *[(Op.MKDIR, parent, fuse.MKDIR_IN.pack(mode, umask) + name)] * 2,
             *[(Op.SETATTR, node, setattr_body)] * 3,
             *[(Op.UNLINK, parent, name)] * 3,
-            *[(Op.FORGET, node, fuse.UINT64.pack(1))] * 3,
+            *[(Op.FORGET, node, fuse.UINT64.pack(1))] * 2,
+            (Op.BATCH_FORGET, 0, fuse.UINT64.pack(2) + fuse.FORGET_ONE.pack(2**60, 1) + fuse.FORGET_ONE.pack(node, 1)),
             (Op.LOOKUP, parent, name),
+            (rng.choice((Op.READDIR, Op.READDIRPLUS)), parent, fuse.READ_IN.pack(0, 0, 4096, 0, 0, 0, 0)),
             (Op.LINK, parent, fuse.UINT64.pack(node) + name),
             (Op.GETATTR, node, bytes(16)),
             (Op.GETXATTR, node, fuse.GETXATTR.pack(0, 0) + rng.choice([*ABSENT_XATTR_BITS, b"user.x"]) + b"\0"),
         ))  # fmt: skip
-        if op == Op.FORGET and index:
+        if op == Op.LINK and index and self.tree.stat(self.tree.nodes[self.known[index]]).st_nlink > 1:
+            return ()  # which of two remaining names the tree prefers depends on memory addresses
+        if op in (Op.FORGET, Op.BATCH_FORGET) and index:
             del self.known[index]
         early, error, payload = self.request(op, node, body, 0 if op == Op.SETATTR else caller)
+        if op in (Op.READDIR, Op.READDIRPLUS):
+            entries = sorted(self.parse_listing(payload, op == Op.READDIRPLUS))
+            self.known += [inode for _, _, inode in entries if inode]
+            return op, error, [entry[:2] for entry in entries]
         if len(payload) == fuse.ENTRY.size and payload != fuse.NEGATIVE_ENTRY:
             found = self.tree.nodes[fuse.UINT64.unpack_from(payload)[0]]
             self.known.append(found.inode)
@@ -222,6 +231,16 @@ class Active(Replica):
         elif len(payload) == fuse.ATTR_OUT.size:
             assert payload == fuse.encode_attr_reply(self.tree.stat(self.tree.nodes.get(node, self.tree.root)))
         return op, early, error, len(payload)
+
+    def parse_listing(self, payload: bytes, plus: bool) -> Iterator[tuple[bytes, int, int]]:
+        """Yield the name, the type and the node ID of each entry, after checking its attributes."""
+        while payload:
+            entry, payload = payload[: plus * fuse.ENTRY.size], payload[plus * fuse.ENTRY.size :]
+            _, _, length, kind = fuse.DIRENT.unpack_from(payload)
+            if inode := int.from_bytes(entry[:8], sys.byteorder):
+                assert entry == fuse.encode_entry_reply(inode, self.tree.stat(self.tree.nodes[inode]))
+            yield payload[fuse.DIRENT.size :][:length], kind, inode
+            payload = payload[fuse.DIRENT.size + length + -length % 8 :]
 
     def take_messages(self) -> list[tuple[int, Message]]:
         """Return what was sent since the last call, without the times that come from the clock."""
@@ -268,7 +287,7 @@ def test_random_requests_have_the_same_replies_frames_and_effects(
             node.start_checkpoint()
     assert python.contents(with_times=False) == fast.contents(with_times=False)
     assert fast.contents() == fast.standby.contents()
-    for op in (Op.MKNOD, Op.MKDIR, Op.SETATTR, Op.UNLINK, Op.FORGET, Op.LOOKUP, Op.GETATTR, Op.GETXATTR):
+    for op in (Op.MKNOD, Op.MKDIR, Op.SETATTR, Op.UNLINK, Op.FORGET, Op.LOOKUP, Op.GETATTR, Op.READDIRPLUS):
         assert fast.in_python[op] < python.in_python[op], op
     for kind in (Created, Removed, AttributesChanged, Forgotten):
         assert fast.standby.in_python[kind] < python.standby.in_python[kind], kind
@@ -287,6 +306,27 @@ def test_change_waits_until_the_log_covers_its_directory(tmp_path: Path, stack: 
     assert [type(message) for _, message in active.take_messages()] == [IntentRecords]
     callbacks.pop()()
     assert sorted(active.standby.contents()) == ["first", "second"]
+
+
+@pytest.mark.parametrize("op", [Op.READDIR, Op.READDIRPLUS])
+def test_long_listing_equals_that_of_python(tmp_path: Path, stack: ExitStack, op: Op) -> None:
+    active = Active(tmp_path / "n1", stack, fast=True, early=True)
+    (active.path / "sub").mkdir()
+    for number in range(100):
+        (active.path / "sub" / str(number).ljust(number * 2, "x")).touch()
+    (node,) = fuse.UINT64.unpack_from(active.request(Op.LOOKUP, fuse.ROOT_NODE, b"sub\0")[2])
+    implementations, position, count = (active.ready, active.connection.ready), 0, 0
+    while count < 102:
+        replies = []
+        for ready in implementations:
+            active.ready = ready
+            replies.append(active.request(op, node, fuse.READ_IN.pack(0, position, 4096, 0, 0, 0, 0))[2])
+        assert replies[0] == replies[1] != b""
+        names = [name for name, _, _ in active.parse_listing(replies[0], op == Op.READDIRPLUS)]
+        last = len(replies[0]) - len(fuse.encode_dirent(0, 0, 0, names[-1]))
+        position, count = fuse.DIRENT.unpack_from(replies[0], last)[1], count + len(names)
+    lookups = [entry.lookups for entry in active.tree.nodes.values() if entry.kind != DIRECTORY]
+    assert lookups == ([2] * 100 if op == Op.READDIRPLUS else [])
 
 
 def test_excluded_file_is_not_replicated(tmp_path: Path, stack: ExitStack) -> None:
