@@ -224,6 +224,7 @@ static int look_up_entry(Requests *self, PyObject *directory, const char *name, 
 }
 
 /* Handle READDIR and READDIRPLUS below the root, which alone has hidden names. */
+__attribute__((noinline))  /* Other requests do not need its large stack frame. */
 static int read_directory(Requests *self, const struct fuse_in_header *header, const char *body, size_t body_size)
 {
     const struct fuse_read_in *in = (const struct fuse_read_in *)body;
