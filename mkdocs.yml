@@ -262,6 +262,7 @@ nav:
           - development/decisions/0058-virtual-mac.md
           - development/decisions/0059-bgp-addresses.md
           - development/decisions/0060-write-back-directories.md
+          - development/decisions/0061-speed-of-replicated-directories.md
           - development/decisions/0062-live-migration.md
   - 한국어:
       - ko/README.md
