@@ -35,6 +35,7 @@ async def test_hung_worker_is_abandoned_only_if_killed_or_another_replica_exists
     context = SimpleNamespace(local=SimpleNamespace(can_take_over=False), base_cgroup=Cgroup(Path("unused")))
     supervisor = WorkerSupervisor(context, "shop")
     monkeypatch.setattr(Cgroup, "is_alive", lambda _: not is_killed)
+    monkeypatch.setattr(supervisor, "directories", list)
     disconnected = []
     monkeypatch.setattr(supervisor, "ensure_running", lambda: None)
     monkeypatch.setattr(mount_points, "disconnect", disconnected.append)
