@@ -3,9 +3,9 @@
     python -m bench.replication [--goals] [--only tar] [--mode WriteBack] [--gluster] [--rounds 3] [--json FILE]
 
 Requires root. For each write mode, two workers on this machine replicate a directory over mutual TLS on loopback.
-GlusterFS likewise runs two bricks of a replicated volume on this machine, with the same scheduling priority. Its
-write-behind is off in the comparison with the default mode, so that it acknowledges writes equally late, and on in the
-comparison with WriteBack. ``--goals`` selects a short run of the most important workloads.
+GlusterFS likewise runs two bricks of a replicated volume on this machine, with the same scheduling priority. One
+volume has write-behind off, and acknowledges writes as late as the default mode. The other has it on, which corresponds
+to WriteBack. ``--goals`` selects a short run of the most important workloads.
 
 The products take turns in each round. The ratios are medians over all rounds, and the rate is the best of any round.
 The CPU time is what the replication processes used in all rounds. Other load on the machine affects it least.
@@ -23,6 +23,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import product
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -56,8 +57,10 @@ WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {
     "pgbench, 8 clients": ("/s", lambda d: transaction_rate(d, 8, 4)),
 }
 GOAL_WORKLOADS = ("write 4 KiB", "write 1 MiB", "write 1 MiB, fsync", "tar x", "rm -r", "pgbench, 8 clients")
-PRODUCTS = {"WriteThrough": ("hasys", "GlusterFS"), "WriteBack": ("hasys-write-back", "GlusterFS-write-behind")}
-"""The name of the replicated directory in each write mode, and that of the GlusterFS volume that it is compared to."""
+MODES = {"WriteThrough": "hasys", "WriteBack": "hasys-write-back"}
+"""The name of the replicated directory in each write mode."""
+PEERS = {"GlusterFS": False, "GlusterFS-write-behind": True}
+"""The GlusterFS volumes, and whether each uses write-behind."""
 
 
 @contextmanager
@@ -155,25 +158,25 @@ def measure(workload: str, targets: Mapping[str, str], root: Path, rounds: int) 
             if name in cpu_used:
                 cpu_used[name] += cpu_seconds(root / name) - before
         samples.append(sample)
-    pairs = [*((name, "plain") for name in cpu_used), *(pair for pair in PRODUCTS.values() if pair[1] in targets)]
+    pairs = [*((name, "plain") for name in cpu_used), *product(targets.keys() & MODES.values(), targets.keys() & PEERS)]
     return {
         "unit": unit,
         "best": {name: max(sample[name] for sample in samples) for name in targets},
-        "ratio": {f"{a}/{b}": median(sample[a] / sample[b] for sample in samples) for a, b in pairs},
+        "ratio": {f"{a}/{b}": median(sample[a] / sample[b] for sample in samples) for a, b in sorted(pairs)},
         "seconds": cpu_used,
     }
 
 
 def format_results(results: Mapping[str, Mapping[str, Any]]) -> str:
     """Return a table with one row for each workload and target."""
-    rows, peers = [], dict(PRODUCTS.values())
+    rows = []
     for workload, result in results.items():
         for name, best in result["best"].items():
-            ratios = (result["ratio"].get(f"{name}/{other}") for other in ("plain", peers.get(name)))
+            ratios = (result["ratio"].get(f"{name}/{other}") for other in ("plain", *PEERS))
             cpu = f"{result['seconds'][name]:.2f}" if name != "plain" else ""
             rate = f"{best:,.0f} {result['unit']}"
             rows.append((workload, name, rate, *(format_ratio(ratio) if ratio else "" for ratio in ratios), cpu))
-    return format_table(("load", "directory", "rate", "to plain", "to GlusterFS", "CPU s"), rows)
+    return format_table(("load", "directory", "rate", "to plain", "to GlusterFS", "with write-behind", "CPU s"), rows)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -181,7 +184,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", action="append", help="workloads whose name contains this; may be repeated")
     parser.add_argument("--goals", action="store_true", help="fewer workloads, and GlusterFS only in large writes")
-    parser.add_argument("--mode", action="append", choices=PRODUCTS, help="only this write mode")
+    parser.add_argument("--mode", action="append", choices=MODES, help="only this write mode")
     parser.add_argument("--at", default=tempfile.gettempdir(), help="a directory on the disk to measure")
     parser.add_argument("--gluster", action="store_true", help="also GlusterFS, if it is installed")
     parser.add_argument("--json", type=Path)
@@ -200,11 +203,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         targets, peers = {"plain": str(root / "plain")}, {}
         if args.gluster:
             stack.enter_context(gluster_daemon(root / "glusterd"))
-        for mode in args.mode or PRODUCTS:
-            (name, peer), write_back = PRODUCTS[mode], mode == "WriteBack"
-            targets[name] = stack.enter_context(hasys_directory(root / name, write_back))
-            if args.gluster:
-                peers[peer] = stack.enter_context(gluster_volume(root / peer, write_back))
+            for name, write_behind in PEERS.items():
+                peers[name] = stack.enter_context(gluster_volume(root / name, write_behind))
+        for mode in args.mode or MODES:
+            targets[MODES[mode]] = stack.enter_context(hasys_directory(root / MODES[mode], mode == "WriteBack"))
         for workload in select_workloads(GOAL_WORKLOADS if args.goals else WORKLOADS, args.only):
             with_peers = not args.goals or "MiB" in workload
             results[workload] = measure(workload, targets | peers if with_peers else targets, root, args.rounds)
