@@ -494,7 +494,7 @@ class Agent:
                     )
                     previous.clear()  # Free the memory, which this task would otherwise keep.
                     log.info("store: received %d group(s)", len(self.cache.groups))
-            self.readiness.schedule_check()
+            self.readiness.schedule_check(has_fault=bool(self.networks.bgp.faults))
             for name in affected:
                 self.queue.wake(name)
 

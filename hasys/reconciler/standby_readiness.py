@@ -52,9 +52,12 @@ class StandbyReadiness:
         self._results: dict[str, tuple[object, str]] = {}
         """Maps each group to the resource versions that were last checked, and to the problem that was found."""
 
-    def schedule_check(self) -> None:
-        """Schedule a check of whether this node could run its Standby groups, if any spec has changed."""
-        if self._cache.synced and self._cache.spec_version != self._spec_version:
+    def schedule_check(self, *, has_fault: bool = False) -> None:
+        """Schedule a check of whether this node could run its Standby groups, if any spec has changed.
+
+        With ``has_fault``, the check runs in any case, so that it covers a group that the fault has just moved.
+        """
+        if self._cache.synced and (has_fault or self._cache.spec_version != self._spec_version):
             self._wakeup.set()
 
     def recheck_all(self) -> None:

@@ -73,6 +73,16 @@ async def test_a30_manifest_change_triggers_prompt_check() -> None:
     assert [round(at - harness.check_times[0]) for at in harness.check_times] == [0, 1]
 
 
+async def test_a30_group_that_left_a_faulty_node_is_checked_promptly() -> None:
+    harness = ReadinessHarness("ip: no BGP session", holder=NODE)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(harness.run, 2)
+        await anyio.sleep(1)
+        harness.apply(group("n2"))
+        harness.readiness.schedule_check(has_fault=True)
+    assert harness.reports == [{"web": "ip: no BGP session"}]
+
+
 async def test_a30_active_node_reports_nothing_and_check_bug_does_not_crash_agent() -> None:
     for harness in (ReadinessHarness("app: it is not installed", holder=NODE), ReadinessHarness("a bug")):
         await harness.run(3 * RECHECK_SECONDS)
