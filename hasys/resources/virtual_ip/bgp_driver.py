@@ -15,7 +15,7 @@ import anyio
 
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import RECOVERY_JUMP
-from hasys.monitors.bgp_monitor import BgpMonitor
+from hasys.monitors.bgp_monitor import BgpMonitor, Export
 from hasys.resources.driver import AddressTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
 from hasys.resources.virtual_ip.driver import RETRY_SECONDS
@@ -48,7 +48,7 @@ class BgpAddressDriver(Driver):
         on_announced: Callable[[str, int], None] = lambda address, epoch: None,
         on_removed: Callable[[str], None] = lambda address: None,
     ) -> None:
-        """Create the driver. ``conflict`` returns why hasys must neither add nor remove the address, or ""."""
+        """Create the driver. The callbacks are those of :class:`hasys.resources.virtual_ip.driver.VirtualIPDriver`."""
         super().__init__(context)
         parsed = ipaddress.ip_interface(spec.address)
         self.desired = AssignedAddress("lo", str(parsed.ip), parsed.network.prefixlen)
@@ -56,7 +56,6 @@ class BgpAddressDriver(Driver):
         self._monitor = monitor
         self._conflict = conflict
         self._on_announced, self._on_removed = on_announced, on_removed
-        self._is_route_in_doubt = True
         self._wait_scope = anyio.CancelScope()
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
@@ -74,10 +73,10 @@ class BgpAddressDriver(Driver):
             return
         if self.condition.state is not State.RUNNING:
             self.set_state(State.STARTING)
-        with self._monitor.watch(self.desired.address, self._on_export_problem):
+        with self._monitor.watch(self.desired.address, self._wake) as export:
             while True:
                 revision = self._addresses.revision
-                with anyio.move_on_after(await self._reconcile()) as self._wait_scope:
+                with anyio.move_on_after(await self._reconcile(export)) as self._wait_scope:
                     await self._addresses.wait_for_change(revision, self.desired.address)
 
     async def stop(self, *, force: bool) -> None:
@@ -89,24 +88,23 @@ class BgpAddressDriver(Driver):
     def _assignments(self) -> tuple[AssignedAddress, ...]:
         return self._addresses.assignments(self.desired.address)
 
-    def _on_export_problem(self) -> None:
-        self._is_route_in_doubt = True  # Network managers delete routes that they do not know.
+    def _wake(self) -> None:
         self._wait_scope.cancel()
 
-    async def _reconcile(self) -> float | None:
+    async def _reconcile(self, export: Export) -> float | None:
         """Repair the address and its route. Return the seconds until the next pass, or None to wait for a change."""
         try:
-            while self._is_route_in_doubt or self._assignments() != (self.desired,):
+            while export.needs_route or self._assignments() != (self.desired,):
                 await self.context.wait_for_permit()
-                self._is_route_in_doubt = False
+                export.needs_route = False
                 await self._ensure_address()
         except TemporaryError as e:
-            self._is_route_in_doubt = True
+            export.needs_route = True
             self.set_state(State.STARTING, str(e))
             return RETRY_SECONDS
-        self._on_announced(self.desired.address, self.context.instance.epoch)
-        problem = self._monitor.export_problem(self.desired.address)
-        self.set_state(State.RUNNING, problem, degraded=bool(problem))
+        self.set_state(State.RUNNING, export.problem, degraded=bool(export.problem))
+        if not export.is_pending:  # Before the export, the router would send the answers to tickle ACKs elsewhere.
+            self._on_announced(self.desired.address, self.context.instance.epoch)
         return None
 
     async def _ensure_address(self) -> None:

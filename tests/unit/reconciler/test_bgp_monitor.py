@@ -13,7 +13,13 @@ from anyio.lowlevel import checkpoint
 from hasys.model.network_faults import FaultLevel
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.monitors.bgp_daemons import BgpState
-from hasys.monitors.bgp_monitor import EXPORT_GRACE_SECONDS, EXPORT_RECHECK_SECONDS, POLL_SECONDS, BgpMonitor
+from hasys.monitors.bgp_monitor import (
+    EXPORT_FAILURE_MEMORY_SECONDS,
+    EXPORT_GRACE_SECONDS,
+    EXPORT_RECHECK_SECONDS,
+    POLL_SECONDS,
+    BgpMonitor,
+)
 from hasys.resources.virtual_ip.bgp_driver import metric_of
 from tests.support.messages import english
 
@@ -87,14 +93,41 @@ async def test_missing_export_is_a_node_fault_only_if_no_address_is_exported() -
     async with monitored(4) as daemon:
         monitor = daemon.monitor
         daemon.exported = {SECOND}
-        with monitor.watch(FIRST, lambda: None), monitor.watch(SECOND, lambda: None):
+        with monitor.watch(FIRST, lambda: None) as first, monitor.watch(SECOND, lambda: None):
             await daemon.faults_after(EXPORT_GRACE_SECONDS / 2)
-            assert monitor.export_problem(FIRST) == ""
+            assert first.problem == ""
             assert await daemon.faults_after(EXPORT_GRACE_SECONDS) == {}
-            assert monitor.export_problem(FIRST) == english("bgp.not_exported", daemon="BIRD", address=FIRST)
+            assert first.problem == english("bgp.not_exported", daemon="BIRD", address=FIRST)
             daemon.exported = set()
             faults = await daemon.faults_after(EXPORT_RECHECK_SECONDS + EXPORT_GRACE_SECONDS)
             assert faults == {"BGP/IPv4": FaultLevel.GATEWAY}
+
+
+@pytest.mark.parametrize("is_tested_again", [False, True])
+async def test_failure_to_export_is_remembered_after_the_address_has_left(is_tested_again: bool) -> None:
+    async with monitored(4) as daemon:
+        daemon.exported = set()
+        with daemon.monitor.watch(FIRST, lambda: None):
+            await daemon.faults_after(EXPORT_GRACE_SECONDS + 1)
+        assert await daemon.faults_after(120) == {"BGP/IPv4": FaultLevel.UNSTEADY}
+        if is_tested_again:
+            daemon.exported = {FIRST}
+            with daemon.monitor.watch(FIRST, lambda: None):
+                assert await daemon.faults_after(0) == {}
+        else:
+            assert await daemon.faults_after(EXPORT_FAILURE_MEMORY_SECONDS) == {}
+
+
+async def test_new_export_is_noticed_before_the_next_regular_query() -> None:
+    async with monitored(4) as daemon:
+        daemon.exported = set()
+        await daemon.faults_after(0)
+        with daemon.monitor.watch(FIRST, lambda: None) as export:
+            await anyio.sleep(0.05)
+            was_pending = export.is_pending
+            daemon.exported = {FIRST}
+            await anyio.sleep(0.05)
+            assert (was_pending, export.is_pending) == (True, False)
 
 
 def test_metric_falls_with_the_epoch_across_restores() -> None:
