@@ -3,19 +3,30 @@
 from __future__ import annotations
 
 import json
+import socket
+import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from hasys.lab.cluster import group_of
+from hasys.lab.cluster import application_manifest, group_of
 from hasys.lab.probe import reach
-from hasys.lab.shell import until
+from hasys.lab.shell import in_netns, until
 from hasys.linux.announced_routes import TABLE
 from tests.proofs import proves
 from tests.support.lab.bgp import ADDRESSES, GROUP, MANIFEST, TIMEOUT_SECONDS, BgpCluster
 from tests.support.lab.instrumented import Lab
 
 pytestmark = [pytest.mark.lab, proves("K9")]
+
+PORT = 7000
+SERVER = f"""
+import socket
+listener, held = socket.create_server(("::", {PORT}), family=socket.AF_INET6, dualstack_ipv6=True), []
+while True:
+    held.append(listener.accept()[0])
+"""
 
 on_each_daemon = pytest.mark.parametrize(("active", "standby"), [("n1", "n2"), ("n2", "n1")], ids=["bird", "frr"])
 
@@ -24,6 +35,25 @@ on_each_daemon = pytest.mark.parametrize(("active", "standby"), [("n1", "n2"), (
 def bgp() -> Iterator[BgpCluster]:
     with Lab() as lab:
         yield BgpCluster(lab, {"n1": "bird", "n2": "frr"})
+
+
+@pytest.fixture
+def server(bgp: BgpCluster) -> Iterator[None]:
+    """Add a TCP server to the group."""
+    after = {"after": ["portal-ip", "portal-ip6"]}
+    bgp.cluster.apply(application_manifest([sys.executable, "-c", SERVER], "server", GROUP, after))
+    yield
+    bgp.settle()
+    bgp.cluster.hasys("delete", "application", "server", "-g", GROUP)
+
+
+def connect(bgp: BgpCluster, address: str) -> socket.socket:
+    return in_netns(bgp.lab.client.netns, lambda: socket.create_connection((address, PORT), TIMEOUT_SECONDS))
+
+
+def wait_for_server(bgp: BgpCluster, node: str) -> None:
+    machine = bgp.cluster.machine(node)
+    until(lambda: f":{PORT}" in machine.run("ss", "-ltn"), TIMEOUT_SECONDS, "the server to listen", every=0.1)
 
 
 def move_to(bgp: BgpCluster, node: str) -> None:
@@ -149,3 +179,18 @@ def test_deleting_the_group_leaves_nothing(bgp: BgpCluster, active: str, standby
         assert not any(address in routes for address in ADDRESSES)
     finally:
         bgp.cluster.apply(MANIFEST)
+
+
+@pytest.mark.deep
+@pytest.mark.usefixtures("server")
+@on_each_daemon
+def test_switchover_fails_no_new_connection(bgp: BgpCluster, active: str, standby: str) -> None:
+    def connect_until_moved(address: str) -> None:
+        until(lambda: connect(bgp, address).close() or move.done(), TIMEOUT_SECONDS, "the switchover")  # type: ignore[func-returns-value]
+
+    move_to(bgp, active)
+    wait_for_server(bgp, active)
+    with ThreadPoolExecutor(3) as threads:
+        move = threads.submit(bgp.cluster.hasys, "switchover", GROUP)
+        list(threads.map(connect_until_moved, ADDRESSES))
+    assert bgp.settle()[0] == standby

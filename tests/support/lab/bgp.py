@@ -109,6 +109,7 @@ class BgpCluster:
         hosts = [self.cluster.machine(node).spec.host for node in self.daemons]
         self.router.run("sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1")
         _run_ip(self.router, "addr add 198.51.100.1/24 dev eth0", "addr add 2001:db8:c::1/64 dev eth0 nodad")
+        _run_ip(self.router, "route add blackhole 192.0.2.0/24", "route add blackhole 2001:db8:100::/64")
         for host in hosts:
             _run_ip(self.router, f"addr add 10.81.{host}.1/24 dev eth1", f"addr add fd81:{host}::1/64 dev eth1 nodad")
         _start_bird(self.router, _ROUTER + "".join(map(_ROUTER_SESSIONS.format, hosts)))
