@@ -55,8 +55,8 @@ class Export:
         else:
             self.missing_since = now if self.missing_since is None else self.missing_since
             self.needs_route |= now >= self.added_at + POLL_SECONDS
-            if now >= self.missing_since + EXPORT_GRACE_SECONDS:
-                self.problem = state.describe_missing_export(address)
+            is_overdue = now >= self.missing_since + EXPORT_GRACE_SECONDS
+            self.problem = state.describe_missing_export(address) if is_overdue else ""
         self.is_pending &= not (self.problem or address in state.exported)
         if (self.problem, self.is_pending, self.needs_route) != before:
             self.on_change()

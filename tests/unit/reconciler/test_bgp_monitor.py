@@ -118,6 +118,16 @@ async def test_failure_to_export_is_remembered_after_the_address_has_left(is_tes
             assert await daemon.faults_after(EXPORT_FAILURE_MEMORY_SECONDS) == {}
 
 
+async def test_session_that_just_returned_is_not_remembered_as_a_failure_to_export() -> None:
+    async with monitored(4) as daemon:
+        daemon.sessions[4], daemon.exported = [], set()
+        with daemon.monitor.watch(FIRST, lambda: None):
+            await daemon.faults_after(0)
+            daemon.sessions[4] = ["uplink4"]
+            await daemon.faults_after(0)
+        assert await daemon.faults_after(5) == {}
+
+
 async def test_new_export_is_noticed_before_the_next_regular_query() -> None:
     async with monitored(4) as daemon:
         daemon.exported = set()
