@@ -194,3 +194,18 @@ def test_switchover_fails_no_new_connection(bgp: BgpCluster, active: str, standb
         move = threads.submit(bgp.cluster.hasys, "switchover", GROUP)
         list(threads.map(connect_until_moved, ADDRESSES))
     assert bgp.settle()[0] == standby
+
+
+@pytest.mark.deep
+@pytest.mark.usefixtures("server")
+@on_each_daemon
+def test_waiting_clients_are_reset_after_a_power_loss(bgp: BgpCluster, active: str, standby: str) -> None:
+    move_to(bgp, active)
+    wait_for_server(bgp, active)
+    with connect(bgp, ADDRESSES[0]) as ipv4, connect(bgp, ADDRESSES[1]) as ipv6:
+        for address in ADDRESSES:
+            bgp.cluster.wait_known_connections(standby, address, 1)
+        bgp.lab.power_off(active)
+        for client in (ipv4, ipv6):
+            with pytest.raises(ConnectionResetError):
+                client.recv(1)
