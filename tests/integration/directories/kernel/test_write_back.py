@@ -252,3 +252,18 @@ def test_times_and_modes_that_the_application_saw_survive_a_move(fastpath: None,
     n1.stop()
     n2.promote()
     assert snapshot_tree(n2.path) == seen
+
+
+@pytest.mark.deep
+def test_open_file_is_complete_after_a_rename_from_an_excluded_name(tmp_path: Path) -> None:
+    with create_environment(tmp_path, directories={"data": {"exclude": ("*.tmp",)}}, write_back=("data",)) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        with (n1.path / "upload.tmp").open("wb", buffering=0) as file:
+            file.write(b"before")
+            (n1.path / "upload.tmp").rename(n1.path / "upload")
+            assert (n2.path / "upload").read_bytes() == b"before"
+            file.write(b" and after")
+        assert set(env.assert_identical()) == {"upload"}
+        assert (n2.path / "upload").read_bytes() == b"before and after"
