@@ -97,12 +97,18 @@ class Process:
         """The exit status or negated signal number. None while the process runs, or if it was not our child."""
         self.exited = False
         self._pidfd = pidfd
+        self._waiters = 0
 
     async def wait(self) -> int | None:
         """Wait for the process to exit and return :attr:`code`. The call may be cancelled and repeated."""
         if not self.exited:
-            await anyio.wait_readable(self._pidfd)
-            self._reap()
+            self._waiters += 1
+            try:
+                await anyio.wait_readable(self._pidfd)
+                self.has_exited()
+            finally:
+                self._waiters -= 1
+                self._close_if_unused()
         return self.code
 
     def has_exited(self) -> bool:
@@ -131,7 +137,12 @@ class Process:
             exited = result.si_code == os.CLD_EXITED
             self.code = result.si_status if exited else -result.si_status
         self.exited = True
-        os.close(self._pidfd)
+        self._close_if_unused()
+
+    def _close_if_unused(self) -> None:
+        """Close the pidfd after the exit, but only when no task waits on it, because its number may be reused."""
+        if self.exited and not self._waiters:
+            os.close(self._pidfd)
 
 
 _hung_processes: list[Process] = []

@@ -1,0 +1,34 @@
+"""Test the handle of a child process when several tasks ask for its exit."""
+
+from __future__ import annotations
+
+import os
+import select
+import subprocess
+
+import anyio
+import pytest
+
+from hasys.resources.application.process import Process
+
+
+@pytest.mark.anyio
+async def test_polling_an_awaited_process_leaves_its_descriptor_to_the_waiter() -> None:
+    with subprocess.Popen(["sh", "-c", "read line; exit 3"], stdin=subprocess.PIPE) as child:
+        pidfd = os.pidfd_open(child.pid)
+        process, codes = Process(child.pid, pidfd, 0), []
+
+        async def wait() -> None:
+            codes.append(await process.wait())
+
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(wait)
+            await anyio.wait_all_tasks_blocked()
+            child.stdin.close()
+            select.select([pidfd], [], [], 10)  # The event loop must not see the exit first.
+            assert process.has_exited()
+            os.fstat(pidfd)  # A closed number would be reused while the event loop still watches it.
+
+    assert codes == [3]
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        os.fstat(pidfd)
