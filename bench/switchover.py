@@ -24,7 +24,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
@@ -135,6 +135,11 @@ def list_module_tests() -> dict[str, tuple[Module, ModuleTest]]:
         if module.name not in ("farm", "kvm")
         for test in parse_tests(module)
     }
+    podman, test = tests["podman"]  # The test's container ignores SIGTERM, which would add 30 s to every run.
+    tests["podman"] = (
+        podman,
+        replace(test, server=test.server.replace("podman create", "podman create --stop-signal 9")),
+    )
     return tests | {"postgresql": (modules["postgresql"], _POSTGRESQL_TEST)}
 
 
@@ -210,22 +215,23 @@ def print_timeline(events: Sequence[Mapping[str, Any]], stops: Sequence[Interval
     print(flush=True)
 
 
-def measure(play: Play, runs: int, *, timeline: bool) -> list[Switchover]:
-    """Switch the installed module over ``runs`` times."""
+def measure(play: Play, runs: int, seconds: float, *, timeline: bool) -> list[Switchover]:
+    """Switch the installed module over ``runs`` times, or as often as ``seconds`` allow."""
     cluster = play.cluster
     items = json.loads(cluster.hasys("get", "all", "-g", play.group, "-o", "json"))["items"]
     resources = {item["metadata"]["name"]: item for item in items}
     units = [item["spec"]["unit"] for item in items if item["kind"] == "SystemdUnit"]
     pin_units(play, units)
-    unit_intervals = []
-    for _ in range(runs):
+    deadline = time.monotonic() + seconds
+    unit_intervals: list[tuple[list[Interval], list[Interval]]] = []
+    while len(unit_intervals) < runs and time.monotonic() < deadline:
         previous = play.active
         cluster.hasys("switchover", play.group, timeout=PROGRESS)
         play.whole()
         stops = read_unit_intervals(play, previous, units, "ActiveExit", "InactiveEnter")
         unit_intervals.append((stops, read_unit_intervals(play, play.active, units, "InactiveExit", "ActiveEnter")))
     events = json.loads(cluster.hasys("events", play.group, "--limit", "5000", "-o", "json"))
-    firsts = [n for n, event in enumerate(events) if event["reason"] == "MoveStarted"][-runs:]
+    firsts = [n for n, event in enumerate(events) if event["reason"] == "MoveStarted"][-len(unit_intervals) :]
     switchovers = []
     for first, last, (stops, starts) in zip(firsts, [*firsts[1:], None], unit_intervals[-len(firsts) :], strict=True):
         if timeline:
@@ -234,7 +240,7 @@ def measure(play: Play, runs: int, *, timeline: bool) -> list[Switchover]:
     return switchovers
 
 
-def run_module(name: str, module: Module, test: ModuleTest, runs: int, *, timeline: bool) -> list[str]:
+def run_module(name: str, module: Module, test: ModuleTest, args: argparse.Namespace) -> list[str]:
     """Install a module in a new lab, measure its switchovers, and return its row of the table."""
     with staged(module, module.name, test) as play:
         play.prepare()
@@ -243,13 +249,13 @@ def run_module(name: str, module: Module, test: ModuleTest, runs: int, *, timeli
         address = play.answers["address"].partition("/")[0]
         client = WebClient(play.cluster.lab.client.netns, address) if name in WEB_SERVERS else None
         try:
-            switchovers = measure(play, runs, timeline=timeline)
+            switchovers = measure(play, args.runs, args.seconds, timeline=args.timeline)
         finally:
             if client is not None:
                 client.close()
     parts = ([getattr(one, part) for one in switchovers] for part in ("preparation", "outage", "stop", "start", "own"))
     seconds = [*map(statistics.median, parts), max(one.own for one in switchovers)]
-    row = [name, str(runs), *(f"{value * 1000:.0f} ms" for value in seconds)]
+    row = [name, str(len(switchovers)), *(f"{value * 1000:.0f} ms" for value in seconds)]
     if client is None:
         return [*row, *[""] * 5]
     counts = (client.outcomes[outcome] for outcome in ("answered", "refused", "reset", "failed"))
@@ -261,6 +267,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--module", action="append", choices=[*tests, "all"], help="default: nginx and mariadb")
     parser.add_argument("--runs", type=int, default=10, help="switchovers of each module")
+    parser.add_argument("--seconds", type=float, default=3600, help="time limit for the switchovers of each module")
     parser.add_argument("--timeline", action="store_true", help="print the steps of every switchover")
     args = parser.parse_args()
     if reason := missing():
@@ -272,7 +279,7 @@ def main() -> int:
         if packages := missing_packages(test.packages):
             print(f"{name} is skipped; apt install {' '.join(packages)}", file=sys.stderr)
         else:
-            rows.append(run_module(name, module, test, args.runs, timeline=args.timeline))
+            rows.append(run_module(name, module, test, args))
     header = ["module", "runs", "preparation", "outage", "service stops", "service starts", "hasys", "hasys at most"]
     print(describe_host())
     print(format_table([*header, "answered", "refused", "reset", "failed", "slowest"], rows))
