@@ -28,6 +28,8 @@ DEFAULT_HOLD_SECONDS = 60.0
 """The limit of a hold if the VirtualIP has no ``connectionHold``."""
 LISTEN_GRACE_SECONDS = 5.0
 """The time for which a hold outlasts the group's start, because a service may count as started before it listens."""
+CLOSED_SECONDS = 5.0
+"""The time for which a stop admits no connection. A service that still listens after that may serve clients again."""
 DRAIN_SECONDS = {Activity.IDLE: 0.0, Activity.IN_FLIGHT: 0.2, Activity.UNACCEPTED: 1.0}
 """The longest time for which each kind of connection delays a stop."""
 DRAIN_POLL_SECONDS = 0.005
@@ -145,7 +147,7 @@ class GroupConnectionHold:
             self._is_start_over = all(runner.is_up for runner in runners)
             latest = now + LISTEN_GRACE_SECONDS if self._is_start_over else math.inf
             limits = _limits(runner for runner in runners if not runner.adopted)
-            deadlines = {(HoldMode.STARTING, a): min(began + limit, latest) for a, limit in limits.items()}
+            deadlines = {(HoldMode.REFUSED, a): min(began + limit, latest) for a, limit in limits.items()}
             await self._holds.hold(self._group, deadlines)
 
     def poll_drained(self, runners: Iterable[ResourceRunner]) -> bool:
@@ -161,7 +163,9 @@ class GroupConnectionHold:
 
     async def _close_and_drain(self, holds: ConnectionHolds, limits: Mapping[str, float]) -> None:
         now = anyio.current_time()
-        await holds.hold(self._group, {(HoldMode.STOPPING, address): now + limit for address, limit in limits.items()})
+        deadlines = {(HoldMode.ALL, address): now + min(limit, CLOSED_SECONDS) for address, limit in limits.items()}
+        deadlines |= {(HoldMode.REFUSED, address): now + limit for address, limit in limits.items()}
+        await holds.hold(self._group, deadlines)
         await holds.drain(self._group, limits.keys())
         self._is_drained = True
         self._wake()

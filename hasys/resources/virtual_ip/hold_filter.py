@@ -29,9 +29,9 @@ MAX_BATCH_ELEMENTS = 100
 class HoldMode(StrEnum):
     """Which connections to an address wait. The value is the prefix of the names of the nftables sets."""
 
-    STOPPING = "stopping"
+    ALL = "all"
     """All new connections wait, so that none is left in the accept queue of a service that stops."""
-    STARTING = "starting"
+    REFUSED = "refused"
     """Connections to a port wait until a program listens on it."""
 
 
@@ -62,9 +62,9 @@ def table_commands(table: str) -> str:
     for version, ip, key_type in _FAMILIES:
         commands += [f"add set {t} {mode}{version} {{ type {key_type}; flags timeout; }}" for mode in HoldMode]
         commands += [
-            f'add rule {t} prerouting tcp flags & (syn | ack) == syn {ip} daddr @stopping{version} iif != "lo" drop',
+            f'add rule {t} prerouting tcp flags & (syn | ack) == syn {ip} daddr @all{version} iif != "lo" drop',
             f"add rule {t} postrouting tcp flags & (rst | ack) == rst | ack tcp sequence 0"
-            f' {ip} saddr @starting{version} oif != "lo" drop',
+            f' {ip} saddr @refused{version} oif != "lo" drop',
         ]
     return "\n".join(commands)
 

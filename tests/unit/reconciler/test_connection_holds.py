@@ -90,8 +90,8 @@ def vip_with_limit(seconds: int) -> pb.VirtualIP:
 async def test_address_is_held_before_it_is_added_and_until_after_the_start(tmp_path: Path) -> None:
     async with holding_agent(tmp_path) as (agent, kernel):
         await start(agent, seconds=LISTEN_GRACE_SECONDS - 0.5)
-        assert agent.log.index("hold ['starting']") < agent.log.index(f"add {ADDRESS} eth0")
-        assert (agent.running, kernel.modes) == ({"app"}, ["starting"])
+        assert agent.log.index("hold ['refused']") < agent.log.index(f"add {ADDRESS} eth0")
+        assert (agent.running, kernel.modes) == ({"app"}, ["refused"])
         await anyio.sleep(5)
         assert kernel.modes == []
 
@@ -103,7 +103,7 @@ async def test_limit_of_a_slow_start_counts_from_the_permit(tmp_path: Path) -> N
         await anyio.sleep(2 * DEFAULT_HOLD_SECONDS)
         agent.permit("web", 1)
         await anyio.sleep(DEFAULT_HOLD_SECONDS - 1)
-        assert kernel.modes == ["starting"]
+        assert kernel.modes == ["refused"]
         await anyio.sleep(2)
         assert kernel.modes == []
 
@@ -116,7 +116,7 @@ async def test_failed_start_ends_the_hold(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(FakeDriver, "run", fail)
     async with holding_agent(tmp_path) as (agent, kernel):
         await start(agent, seconds=1.5)
-        assert "hold ['starting']" in agent.log
+        assert "hold ['refused']" in agent.log
         assert kernel.modes == []
 
 
@@ -125,7 +125,7 @@ async def test_failed_start_ends_the_hold(tmp_path: Path, monkeypatch: pytest.Mo
 async def test_abandoned_start_ends_the_hold(tmp_path: Path, assignment: pb.Group) -> None:
     async with holding_agent(tmp_path) as (agent, kernel):
         await start(agent, seconds=1)
-        assert kernel.modes == ["starting"]
+        assert kernel.modes == ["refused"]
         agent.put(assignment)
         await anyio.sleep(5)
         assert kernel.modes == []
@@ -135,7 +135,7 @@ async def test_adopted_address_is_not_held(tmp_path: Path) -> None:
     async with holding_agent(tmp_path) as (agent, _):
         await agent.addresses.add(AssignedAddress("eth0", ADDRESS, 24))
         await start(agent)
-        assert "hold ['starting']" not in agent.log
+        assert "hold ['refused']" not in agent.log
 
 
 async def test_limit_of_zero_turns_both_holds_off(tmp_path: Path) -> None:
@@ -157,11 +157,22 @@ async def test_stop_waits_a_limited_time_for_connections(tmp_path: Path, activit
         kernel.activity = activity
         agent.put(MOVE)
         await anyio.sleep(seconds + FAKE_STOP_SECONDS - 0.02)
-        assert agent.log == ["hold ['stopping']"]
+        assert agent.log == ["hold ['all', 'refused']"]
         await anyio.sleep(0.04)
-        assert agent.log[:2] == ["hold ['stopping']", "stop app"]
+        assert agent.log[:2] == ["hold ['all', 'refused']", "stop app"]
         await anyio.sleep(5)
         assert (agent.assigned_addresses, kernel.modes) == ([], [])
+
+
+async def test_service_that_does_not_stop_gets_its_clients_back(tmp_path: Path) -> None:
+    async with holding_agent(tmp_path) as (agent, kernel):
+        await start(agent)
+        agent.needs_kill.add("app")
+        agent.put(MOVE)
+        await anyio.sleep(connection_holds.CLOSED_SECONDS + 1)
+        assert kernel.modes == ["refused"]
+        await anyio.sleep(DEFAULT_HOLD_SECONDS)
+        assert kernel.modes == []
 
 
 async def test_rollback_admits_connections_again(tmp_path: Path) -> None:
@@ -170,11 +181,11 @@ async def test_rollback_admits_connections_again(tmp_path: Path) -> None:
         kernel.activity = Activity.UNACCEPTED
         agent.put(MOVE)
         await anyio.sleep(0.1)
-        assert kernel.modes == ["stopping"]
+        assert kernel.modes == ["all", "refused"]
         agent.put(group(epoch=3))
         agent.permit("web", 3)
         await anyio.sleep(3)
-        assert (agent.running, kernel.modes) == ({"app"}, ["starting"])
+        assert (agent.running, kernel.modes) == ({"app"}, ["refused"])
 
 
 async def test_kernel_without_support_does_not_prevent_a_move(tmp_path: Path) -> None:

@@ -86,7 +86,7 @@ def wait_for_second_syn(sock: socket.socket) -> None:
 
 
 def test_connections_wait_until_a_program_listens(network: Network) -> None:
-    network.apply((HoldMode.STARTING, VIP4), (HoldMode.STARTING, VIP6))
+    network.apply((HoldMode.REFUSED, VIP4), (HoldMode.REFUSED, VIP6))
     clients = [network.connect(address) for address in (VIP4, VIP6)]
     assert [outcome(network.connect(address, network.server)) for address in (VIP4, VIP6)] == [errno.ECONNREFUSED] * 2
     for client in clients:
@@ -98,7 +98,7 @@ def test_connections_wait_until_a_program_listens(network: Network) -> None:
 def test_stopping_address_admits_only_local_clients_and_keeps_its_connections(network: Network) -> None:
     listener, established = network.listen(), network.connect(VIP4)
     assert outcome(established) == 0
-    network.apply((HoldMode.STOPPING, VIP4), (HoldMode.STOPPING, VIP6))
+    network.apply((HoldMode.ALL, VIP4), (HoldMode.ALL, VIP6))
     clients = [network.connect(address) for address in (VIP4, VIP6)]
     established.send(b"x")
     with listener.accept()[0] as accepted:
@@ -116,7 +116,7 @@ def test_dead_connection_is_still_reset(network: Network, address: str) -> None:
     assert outcome(client) == 0
     with listener.accept()[0] as accepted:
         accepted.setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)  # The socket then closes without sending anything.
-    network.apply((HoldMode.STARTING, address))
+    network.apply((HoldMode.REFUSED, address))
     client.settimeout(30)
     client.send(b"x")
     with pytest.raises(ConnectionResetError):
@@ -129,7 +129,7 @@ def test_connection_waits_for_the_nat_rule_and_the_program_of_a_container(networ
         "add table ip nat; add chain ip nat published { type nat hook prerouting priority -100; };"
         "add rule ip nat published tcp dport 81 dnat to 198.51.100.2"
     )
-    network.apply((HoldMode.STARTING, VIP4))
+    network.apply((HoldMode.REFUSED, VIP4))
     before_rule = network.connect(VIP4)
     wait_for_second_syn(before_rule)
     network.nft.run(f"add rule ip nat published tcp dport {PORT} dnat to 198.51.100.2")
@@ -141,12 +141,12 @@ def test_connection_waits_for_the_nat_rule_and_the_program_of_a_container(networ
 
 def test_kernel_ends_a_hold_that_is_not_renewed(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hold_filter, "ELEMENT_TIMEOUT_SECONDS", 0.1)
-    network.apply((HoldMode.STARTING, VIP4))
+    network.apply((HoldMode.REFUSED, VIP4))
     assert outcome(network.connect(VIP4)) == errno.ECONNREFUSED
 
 
 def test_hold_returns_after_a_firewall_reload_and_a_saved_ruleset_loads(network: Network) -> None:
-    holds = (HoldMode.STARTING, VIP4), (HoldMode.STOPPING, VIP6)
+    holds = (HoldMode.REFUSED, VIP4), (HoldMode.ALL, VIP6)
     network.apply(*holds)
     saved = network.nft.run("list ruleset")
     network.nft.run("flush ruleset")
@@ -159,7 +159,7 @@ def test_hold_returns_after_a_firewall_reload_and_a_saved_ruleset_loads(network:
 
 
 def test_thousand_addresses_can_be_held_at_once(network: Network) -> None:
-    network.apply(*((HoldMode.STARTING, f"2001:db8::1:{n:x}") for n in range(1000)))
+    network.apply(*((HoldMode.REFUSED, f"2001:db8::1:{n:x}") for n in range(1000)))
     assert network.nft.run("list ruleset").count("2001:db8::1:") == 1000
 
 
