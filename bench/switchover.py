@@ -80,6 +80,7 @@ class WebClient:
 
     def __init__(self, netns: str, address: str) -> None:
         self.outcomes = Counter[str]()
+        self.errors: list[tuple[Interval, str]] = []
         self.slowest = 0.0
         """The longest time that a successful request took, in seconds."""
         self._netns, self._address = netns, address
@@ -103,7 +104,7 @@ class WebClient:
                 await asyncio.sleep(REQUEST_PERIOD_SECONDS)
 
     async def _count_request(self) -> None:
-        began = time.monotonic()
+        began = time.time()
         try:
             response = await asyncio.wait_for(self._request(), REQUEST_TIMEOUT_SECONDS)
             outcome = "answered" if response.startswith(b"HTTP/1.1 200") else "failed"
@@ -115,7 +116,9 @@ class WebClient:
             outcome = "failed"
         self.outcomes[outcome] += 1
         if outcome == "answered":
-            self.slowest = max(self.slowest, time.monotonic() - began)
+            self.slowest = max(self.slowest, time.time() - began)
+        else:
+            self.errors.append(((began, time.time()), f"request {outcome}"))
 
     async def _request(self) -> bytes:
         reader, writer = await asyncio.open_connection(self._address, 80)
@@ -205,17 +208,17 @@ def analyze(
     return Switchover(began - event_interval(events[0])[1], covered_seconds(stops), covered_seconds(starts), outage)
 
 
-def print_timeline(events: Sequence[Mapping[str, Any]], stops: Sequence[Interval], starts: Sequence[Interval]) -> None:
+def print_timeline(events: Sequence[Mapping[str, Any]], steps: Iterable[tuple[Interval, str]]) -> None:
+    """Print the events of a switchover, and those of the other ``steps`` that ended among them."""
     origin = event_interval(events[0])[1]
     lines = [(event_interval(event), f"{event['reason']} {event['regarding']['name']}") for event in events]
-    lines += [(interval, "systemd stopped a unit") for interval in stops]
-    lines += [(interval, "systemd started a unit") for interval in starts]
+    lines += [step for step in steps if origin <= step[0][1] <= event_interval(events[-1])[1]]
     for (begin, end), text in sorted(lines, key=lambda line: line[0][1]):
         print(f"{(begin - origin) * 1000:7.0f} to {(end - origin) * 1000:5.0f} ms  {text}")
     print(flush=True)
 
 
-def measure(play: Play, runs: int, seconds: float, *, timeline: bool) -> list[Switchover]:
+def measure(play: Play, client: WebClient | None, runs: int, seconds: float, *, timeline: bool) -> list[Switchover]:
     """Switch the installed module over ``runs`` times, or as often as ``seconds`` allow."""
     cluster = play.cluster
     items = json.loads(cluster.hasys("get", "all", "-g", play.group, "-o", "json"))["items"]
@@ -235,7 +238,9 @@ def measure(play: Play, runs: int, seconds: float, *, timeline: bool) -> list[Sw
     switchovers = []
     for first, last, (stops, starts) in zip(firsts, [*firsts[1:], None], unit_intervals[-len(firsts) :], strict=True):
         if timeline:
-            print_timeline(events[first:last], stops, starts)
+            steps = [(interval, "systemd stopped a unit") for interval in stops]
+            steps += [(interval, "systemd started a unit") for interval in starts]
+            print_timeline(events[first:last], [*steps, *(client.errors if client else ())])
         switchovers.append(analyze(events[first:last], resources, stops, starts))
     return switchovers
 
@@ -249,7 +254,7 @@ def run_module(name: str, module: Module, test: ModuleTest, args: argparse.Names
         address = play.answers["address"].partition("/")[0]
         client = WebClient(play.cluster.lab.client.netns, address) if name in WEB_SERVERS else None
         try:
-            switchovers = measure(play, args.runs, args.seconds, timeline=args.timeline)
+            switchovers = measure(play, client, args.runs, args.seconds, timeline=args.timeline)
         finally:
             if client is not None:
                 client.close()
