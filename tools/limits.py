@@ -75,7 +75,10 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
             format_seconds(*announce.BURST_OFFSETS_SECONDS),
         ),
         ("Interval of later announcements", "`announceInterval`"),
-        ("Time for which a stop admits no connection", format_seconds(connection_holds.CLOSED_SECONDS)),
+        (
+            "Longest time for which a stop or a start admits no connection",
+            format_seconds(connection_holds.CLOSED_SECONDS),
+        ),
         (
             "Time for which a stop waits for short requests",
             format_seconds(connection_holds.DRAIN_SECONDS[Activity.IN_FLIGHT]),

@@ -29,7 +29,7 @@ DEFAULT_HOLD_SECONDS = 60.0
 LISTEN_GRACE_SECONDS = 5.0
 """The time for which a hold outlasts the group's start, because a service may count as started before it listens."""
 CLOSED_SECONDS = 5.0
-"""The time for which a stop admits no connection. A service that still listens after that may serve clients again."""
+"""The longest time for which a stop or a start admits no connection. After that, a program that listens gets them."""
 DRAIN_SECONDS = {Activity.IDLE: 0.0, Activity.IN_FLIGHT: 0.2, Activity.UNACCEPTED: 1.0}
 """The longest time for which each kind of connection delays a stop."""
 DRAIN_POLL_SECONDS = 0.005
@@ -148,6 +148,9 @@ class GroupConnectionHold:
             latest = now + LISTEN_GRACE_SECONDS if self._is_start_over else math.inf
             limits = _limits(runner for runner in runners if not runner.adopted)
             deadlines = {(HoldMode.REFUSED, a): min(began + limit, latest) for a, limit in limits.items()}
+            # A start command may listen only briefly, as "nginx -t" does, which resets the connections that arrive.
+            if permitted and any(runner.driver.is_launch_pending and not runner.is_up for runner in runners):
+                deadlines |= {(HoldMode.ALL, a): began + min(limit, CLOSED_SECONDS) for a, limit in limits.items()}
             await self._holds.hold(self._group, deadlines)
 
     def poll_drained(self, runners: Iterable[ResourceRunner]) -> bool:

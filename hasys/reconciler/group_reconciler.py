@@ -463,6 +463,7 @@ class GroupReconciler:
                 if not self._was_permitted:  # The previous holder's writes must still be replicated here.
                     self._context.replicas.reconcile_standby(self.name)
                 return PERMIT_RETRY_SECONDS
+        await self._connection_hold.hold_for_start(self._runners.values(), should_run=True, permitted=True)
         self._record_permitted_event()
         event, self._permit_event = self._permit_event, anyio.Event()
         event.set()

@@ -194,6 +194,11 @@ class Driver(ABC):
         """
         return False
 
+    @property
+    def is_launch_pending(self) -> bool:
+        """Whether the command that starts the resource's service has yet to return."""
+        return False
+
     def set_state(self, state: State, message: str = "", **changes: object) -> None:
         """Update the condition, and notify the reconciler if anything changed."""
         updated = self._condition.with_(state=state, message=message, move_blocker="", probing=False).with_(**changes)

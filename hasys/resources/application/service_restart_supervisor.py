@@ -75,6 +75,7 @@ class SupervisedDriver(Driver):
         self._start_time_passed = False
         """Whether the service has stayed up for its start time."""
         self._has_run = False
+        self._is_launched = False
         self._escaped = ""
         """A description of the service's processes that a fence cannot reach."""
         self._policy = RestartPolicy(
@@ -82,6 +83,10 @@ class SupervisedDriver(Driver):
             start_time=duration_field_seconds(restart, "start_time"),
             backoff=duration_field_seconds(restart, "backoff"),
         )
+
+    @property
+    def is_launch_pending(self) -> bool:
+        return not self._is_launched
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         cgroup = self._service.paths.cgroup
@@ -201,7 +206,8 @@ class SupervisedDriver(Driver):
 
     async def _watch_until_exit(self) -> ServiceExit:
         """Wait until the service exits. Report it as running once it has stayed up for its start time."""
-        self._start_time_passed = False
+        self._start_time_passed, self._is_launched = False, True
+        self.context.on_change()
         remaining = self._service.started_at + self._policy.start_time - anyio.current_time()
         if remaining > 0:
             with anyio.move_on_after(remaining):

@@ -30,7 +30,7 @@ class HoldMode(StrEnum):
     """Which connections to an address wait. The value is the prefix of the names of the nftables sets."""
 
     ALL = "all"
-    """All new connections wait, so that none is left in the accept queue of a service that stops."""
+    """All new connections wait, so that none is left in the accept queue of a socket that closes."""
     REFUSED = "refused"
     """Connections to a port wait until a program listens on it."""
 

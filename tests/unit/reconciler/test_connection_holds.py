@@ -108,6 +108,21 @@ async def test_limit_of_a_slow_start_counts_from_the_permit(tmp_path: Path) -> N
         assert kernel.modes == []
 
 
+@pytest.mark.usefixtures("endless_start")
+@pytest.mark.parametrize("returns", [True, False])
+async def test_no_connection_is_admitted_while_a_start_command_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, returns: bool
+) -> None:
+    monkeypatch.setattr(FakeDriver, "is_launch_pending", True)
+    async with holding_agent(tmp_path) as (agent, kernel):
+        await start(agent, seconds=1)
+        assert kernel.modes == ["all", "refused"]
+        monkeypatch.setattr(FakeDriver, "is_launch_pending", not returns)
+        agent.queue.wake("web")
+        await anyio.sleep(0.01 if returns else connection_holds.CLOSED_SECONDS)
+        assert kernel.modes == ["refused"]
+
+
 async def test_failed_start_ends_the_hold(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def fail(driver: FakeDriver) -> None:
         await anyio.sleep(1)
