@@ -18,7 +18,7 @@ from hasys.resources.virtual_ip.tcp_reset import (
     NETLINK_SOCK_DIAG,
     OPEN_STATES,
     SOCK_DIAG_BY_FAMILY,
-    _build_filter,
+    build_address_filter,
 )
 
 QUIET_MS = 50
@@ -47,7 +47,7 @@ class Activity(IntEnum):
 def read_activity(addresses: Collection[str]) -> dict[str, Activity]:
     """Return the highest activity among the connections of each address. Raise ``OSError`` on failure."""
     result = dict.fromkeys(addresses, Activity.IDLE)
-    bytecode = attribute(INET_DIAG_REQ_BYTECODE, _build_filter(addresses))
+    bytecode = attribute(INET_DIAG_REQ_BYTECODE, build_address_filter(addresses))
     by_key = {ipaddress.ip_address(address).packed: address for address in addresses}
     with closing(Netlink(NETLINK_SOCK_DIAG)) as kernel:
         for family in (socket.AF_INET, socket.AF_INET6):

@@ -41,7 +41,7 @@ def list_sockets(
     AF_INET6. Raise ``OSError`` on failure.
     """
     condition = INET_DIAG_BC_D_COND if remote else INET_DIAG_BC_S_COND
-    bytecode, socket_ids = attribute(INET_DIAG_REQ_BYTECODE, _build_filter(addresses, condition)), {}
+    bytecode, socket_ids = attribute(INET_DIAG_REQ_BYTECODE, build_address_filter(addresses, condition)), {}
     for family in (socket.AF_INET, socket.AF_INET6):
         request = _DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, OPEN_STATES, bytes(48)) + bytecode
         socket_ids[family] = [reply[_SOCKET_ID] for reply in kernel.dump(SOCK_DIAG_BY_FAMILY, request)]
@@ -87,7 +87,7 @@ def reset_connection(local: tuple[str, int], remote: tuple[str, int]) -> None:
         kernel.close()
 
 
-def _build_filter(addresses: Iterable[str], condition: int = INET_DIAG_BC_S_COND) -> bytes:
+def build_address_filter(addresses: Iterable[str], condition: int = INET_DIAG_BC_S_COND) -> bytes:
     """Return inet_diag bytecode that matches sockets for which ``condition`` holds with any of these addresses.
 
     The bytecode is a sequence of tests. Each is followed by a jump to the end, which a failing test skips.
