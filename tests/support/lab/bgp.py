@@ -65,6 +65,8 @@ class BgpCluster:
         for node in self.daemons:
             if not self.cluster.machine(node).on:
                 self.lab.power_on(node)
+                # The router refuses a new session until it has noticed the end of the old one, which can take a minute.
+                self.router.run("birdc", "restart", f'"{node}v*"')
                 self._connect(node)
         active = self.cluster.wait_settled(GROUP)
         self.wait_for_announcers(active)
