@@ -3,13 +3,15 @@
     python -m bench.waiting_clients [--connections 10000] [--runs 1] [--case NAME] [--cost]
 
 Requires root. The clients connect to a server that never responds, and send nothing. Times are counted from the
-takeover, which is the first gratuitous ARP of the new Active. With ``--cost`` the program also reports the CPU time of
-both agents while connections are idle and while they are opened and closed.
+takeover, which is the first gratuitous ARP of the new Active. The CPU time of its agent includes the work of the lab's
+switch and of the client's kernel, which run in the sending thread. With ``--cost`` the program also reports the CPU
+time of both agents while connections are idle and while they are opened and closed.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import resource
 import select
 import socket
@@ -96,12 +98,14 @@ def measure(lab: Lab, cluster: Cluster, case: str, count: int) -> list[str]:
         sockets = connect(lab.client, address, count, stack)
         cluster.wait_known_connections(standby, address, count)
         new_mac = bytes.fromhex(cluster.machine(standby).mac().replace(":", ""))
+        cpu = -agent_cpu_seconds(cluster.machine(standby))
         times = time_resets(lab.client, sockets, new_mac, lambda: power_off_later(lab, active, stack))
+        cpu += agent_cpu_seconds(cluster.machine(standby))
     for machine in machines:
         if machine.on:
             machine.run("nft", "delete", "table", "inet", "bench")
     quantiles = [f"{times[i] * 1000:.0f} ms" if times else "-" for i in (0, len(times) // 2, -1)]
-    return [case, f"{len(times)} of {count}", *quantiles]
+    return [case, f"{len(times)} of {count}", *quantiles, f"{cpu * 1000:.0f} ms"]
 
 
 def power_off_later(lab: Lab, name: str, stack: ExitStack) -> None:
@@ -116,8 +120,8 @@ def power_off_later(lab: Lab, name: str, stack: ExitStack) -> None:
 
 
 def agent_cpu_seconds(machine: Machine) -> float:
-    threads = Path(f"/proc/{machine.processes('agent')[0]}/task").iterdir()
-    return sum(int((thread / "schedstat").read_text().split()[0]) for thread in threads) / 1e9
+    fields = Path(f"/proc/{machine.processes('agent')[0]}/stat").read_text().rpartition(") ")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")  # utime and stime
 
 
 def measure_cost(lab: Lab, cluster: Cluster, count: int) -> list[list[str]]:
@@ -135,6 +139,7 @@ def measure_cost(lab: Lab, cluster: Cluster, count: int) -> list[list[str]]:
         used = [agent_cpu_seconds(machine) - seconds for machine, seconds in zip(machines, before, strict=True)]
         return [name, *(f"{100 * seconds / (time.monotonic() - started):.1f} %" for seconds in used)]
 
+    time.sleep(3)  # The agents finish their start.
     rows = [row("no connections", lambda: time.sleep(COST_SECONDS)), row("short connections", open_and_close)]
     with ExitStack() as stack:
         connect(lab.client, VIP4, count, stack)
@@ -175,7 +180,7 @@ def main() -> None:
                 )
             )
         rows = [measure(lab, cluster, case, args.connections) for case in args.case or CASES for _ in range(args.runs)]
-    print(format_table(["case", "reset", "first", "median", "last"], rows))
+    print(format_table(["case", "reset", "first", "median", "last", "agent's CPU time"], rows))
 
 
 if __name__ == "__main__":
