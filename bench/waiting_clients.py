@@ -119,6 +119,12 @@ def power_off_later(lab: Lab, name: str, stack: ExitStack) -> None:
     stack.callback(lab.power_off, name)
 
 
+def disable_bridge_netfilter() -> None:
+    """Keep the lab's bridges from passing each frame through the IP hooks, which a real switch does not do."""
+    for setting in Path("/proc/sys/net/bridge").glob("bridge-nf-call-*"):
+        setting.write_text("0")
+
+
 def agent_cpu_seconds(machine: Machine) -> float:
     fields = Path(f"/proc/{machine.processes('agent')[0]}/stat").read_text().rpartition(") ")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")  # utime and stime
@@ -164,6 +170,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     print(describe_host())
     with Lab() as lab:
+        in_netns(lab.switch.netns, disable_bridge_netfilter)
         cluster = Cluster(lab)
         cluster.start()
         cluster.wait_ready()
