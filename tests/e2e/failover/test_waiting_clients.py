@@ -14,11 +14,12 @@ import pytest
 from hasys.lab.cluster import READY, address_manifest, application_manifest, group_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import in_netns, until
+from tests.proofs import proves
 from tests.support.lab.environment import GROUP, VIP, VIP6, cluster_or_skip, lab_or_skip
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.router import GATEWAY_OPTIONS, ROUTER, Router, set_sysctl
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, proves("J9")]
 
 PORT = 7000
 SERVER = f"""

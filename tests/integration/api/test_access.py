@@ -803,6 +803,7 @@ async def test_status_delta_watch_is_filtered_and_relists_when_permissions_chang
         response = api.StatusResponse(changes=True, gone_groups=["db", "web"], gone_nodes=["n9"])
         response.groups.extend([api.GroupView(name="db"), api.GroupView(name="web")])
         response.figures["n1"].monitors.add(group="db")
+        response.figures["n1"].connections.add(group="db")
         yield response
         await more.wait()
 
@@ -816,6 +817,7 @@ async def test_status_delta_watch_is_filtered_and_relists_when_permissions_chang
     assert [view.name for view in filtered.groups] == ["web"]
     assert "n1" in filtered.figures
     assert not filtered.figures["n1"].monitors
+    assert not filtered.figures["n1"].connections
     log.must_put(access("kim", Role.VIEWER, "db", "web", name="kim"))
     with pytest.raises(Relist):
         await anext(responses)

@@ -23,11 +23,12 @@ from hasys.resources.virtual_ip.connections import (
     pack_address,
 )
 from hasys.resources.virtual_ip.tickle import send_tickles
+from tests.proofs import proves
 from tests.support.lab.environment import VIP, VIP6, lab_or_skip
 from tests.support.lab.instrumented import Lab
 from tests.support.lab.router import set_sysctl
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, proves("J9")]
 
 PORT, TRANSLATED_PORT = 7000, 7001
 TIMEOUT_SECONDS = 10
