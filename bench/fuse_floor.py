@@ -3,7 +3,8 @@
     python -m bench.fuse_floor [--rounds 3] [--only tar] [--server write-back] [--enable-uring] [--at /srv]
 
 Requires root and a C compiler. The server is ``fuse_floor.c``, which passes each request to the directory underneath
-and replicates nothing. Its ratio to the plain directory is therefore an upper bound for a replicated directory.
+and replicates nothing. Its ratio to the plain directory is therefore an upper bound for a replicated directory. The
+exception is pgbench, because hasys starts the fsync of a commit before the database requests it.
 
 The kernel offers FUSE over io_uring only while a module parameter is set. ``--enable-uring`` sets it for the moment of
 mounting. Servers that the kernel does not support are left out.
