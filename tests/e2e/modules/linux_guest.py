@@ -111,6 +111,8 @@ for attempt in range(100_000):
             guest.settimeout(None)
             guest.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             guest.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 2)
+            guest.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 2)
+            guest.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 100)
             replies = guest.makefile()
             while number < 8000:
                 number += 1
