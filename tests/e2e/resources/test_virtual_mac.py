@@ -14,11 +14,12 @@ from hasys.lab.machine import Machine
 from hasys.lab.probe import reach
 from hasys.lab.shell import run, until
 from hasys.model import virtual_mac
+from tests.proofs import proves
 from tests.support.lab.environment import VIP, VIP6
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.messages import english
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, proves("K9")]
 
 MACS = {VIP: "00:00:5e:00:01:33", VIP6: virtual_mac.resolve("auto", VIP6)}
 PLAIN = group_manifest() + address_manifest(f"{VIP}/24") + address_manifest(f"{VIP6}/64", "web-ip6")
