@@ -17,7 +17,7 @@ from hasys.guard.address_filter_ruleset import table_name
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.state_file import StateFile, StateFileCorrupt
 from hasys.linux import cgroup
-from hasys.resources.virtual_ip.hold_filter import hold_table_name
+from hasys.reconciler.connection_hold_filter import hold_table_name
 from hasys.util.role_lock import RoleLock
 
 _REPLICAS_CGROUP = "copies"

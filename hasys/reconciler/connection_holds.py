@@ -16,10 +16,10 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.guard.nft import NftError, NftUnavailable
+from hasys.reconciler.connection_hold_filter import Hold, HoldMode
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.resources.driver import AddressTarget
 from hasys.resources.virtual_ip.busy_connections import Activity
-from hasys.resources.virtual_ip.hold_filter import Hold, HoldMode
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

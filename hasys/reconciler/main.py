@@ -35,6 +35,7 @@ from hasys.monitors.load_balancer_checks import BackendCheckFactory
 from hasys.reconciler import node_boot_hook, persistent_object_cache
 from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.batched_report_sender import Reporter
+from hasys.reconciler.connection_hold_filter import HoldFilter, hold_table_name
 from hasys.reconciler.connection_holds import ConnectionHolds
 from hasys.reconciler.connection_sync import wire as connection_wire
 from hasys.reconciler.connection_sync.service import ConnectionSync
@@ -90,7 +91,6 @@ from hasys.resources.systemd_unit.systemctl import Systemctl, node_unit_name
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.virtual_ip.announce import Announcer
 from hasys.resources.virtual_ip.busy_connections import read_activity
-from hasys.resources.virtual_ip.hold_filter import HoldFilter, hold_table_name
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.mounts import MountManager
 from hasys.util import group_state_files

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 
 from hasys.api.schema.kinds import Resource
 from hasys.model.coded_messages import concat, join_texts
-from hasys.monitors.bgp_monitor import BgpMonitor
 from hasys.resources.kind_registration import PreflightContext
 from hasys.resources.registry import implementation_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
+from hasys.resources.virtual_ip.bgp_status import BgpStatus
 from hasys.resources.volume.mounts import MountManager
 from hasys.v1 import objects_pb2 as pb
 
@@ -28,7 +28,7 @@ class Preflight:
     mounts: MountManager
     systemctl: Systemctl
     conflict: Callable[[pb.VirtualIP], str]
-    bgp: BgpMonitor | None = None
+    bgp: BgpStatus | None = None
 
     async def check_group(self, resources: Mapping[str, Resource], mount_points: Collection[str]) -> str:
         """Return what the group's required resources lack on this node and how to fix it, or "".

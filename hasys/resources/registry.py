@@ -9,7 +9,6 @@ from typing import Any
 
 from hasys.api.schema.kinds import Resource, kind_name
 from hasys.model.coded_messages import msg
-from hasys.monitors.bgp_monitor import BgpMonitor
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, CompositeCgroup
 from hasys.resources.application.migration import MigrationTunnels
@@ -27,6 +26,7 @@ from hasys.resources.replicated_directory.driver import WorkerHandle as Worker
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.virtual_ip.announce import Announcer
+from hasys.resources.virtual_ip.bgp_status import BgpStatus
 from hasys.resources.virtual_ip.driver import NO_CLAIM_WATCHER, ClaimWatcher
 from hasys.resources.virtual_ip.farm_driver import FarmSettings
 from hasys.resources.volume.drbd import DrbdAdmin
@@ -124,7 +124,7 @@ class DriverFactory:
     """Return the virtual IP to which a NetBIOS name resolves on this node, or None if there is none."""
     get_pooler_environment: Callable[[pb.Pooler], PoolerEnvironment] = lambda pooler: PoolerEnvironment()
     """Return this node's view of a pooler's database and addresses."""
-    bgp: BgpMonitor | None = None
+    bgp: BgpStatus | None = None
     migration_tunnels: MigrationTunnels | None = None
 
     def create(self, resource: Resource, context: DriverContext) -> Driver:

@@ -15,9 +15,9 @@ import anyio
 
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import RECOVERY_JUMP
-from hasys.monitors.bgp_monitor import BgpMonitor, Export
 from hasys.resources.driver import AddressTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
+from hasys.resources.virtual_ip.bgp_status import BgpStatus, ExportStatus
 from hasys.resources.virtual_ip.driver import RETRY_SECONDS
 from hasys.v1 import objects_pb2
 
@@ -43,7 +43,7 @@ class BgpAddressDriver(Driver):
         context: DriverContext,
         spec: objects_pb2.VirtualIPSpec,
         addresses: AddressTable,
-        monitor: BgpMonitor,
+        monitor: BgpStatus,
         conflict: Callable[[], str] = lambda: "",
         on_announced: Callable[[str, int], None] = lambda address, epoch: None,
         on_removed: Callable[[str], None] = lambda address: None,
@@ -91,7 +91,7 @@ class BgpAddressDriver(Driver):
     def _wake(self) -> None:
         self._wait_scope.cancel()
 
-    async def _reconcile(self, export: Export) -> float | None:
+    async def _reconcile(self, export: ExportStatus) -> float | None:
         """Repair the address and its route. Return the seconds until the next pass, or None to wait for a change."""
         try:
             while export.needs_route or self._assignments() != (self.desired,):

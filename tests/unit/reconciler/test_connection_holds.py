@@ -13,11 +13,11 @@ from anyio.lowlevel import checkpoint
 
 from hasys.guard.nft import NftError
 from hasys.reconciler import connection_holds
+from hasys.reconciler.connection_hold_filter import Hold
 from hasys.reconciler.connection_holds import DEFAULT_HOLD_SECONDS, LISTEN_GRACE_SECONDS, ConnectionHolds
 from hasys.resources.driver import State
 from hasys.resources.virtual_ip.addresses import AssignedAddress
 from hasys.resources.virtual_ip.busy_connections import Activity
-from hasys.resources.virtual_ip.hold_filter import Hold
 from hasys.v1 import objects_pb2 as pb
 from tests.support.reconciler.fakes import NODE, AgentHarness, FakeDriver, app, group, running_agent, vip
 

@@ -11,9 +11,9 @@ from contextlib import ExitStack, closing
 import pytest
 
 from hasys.guard.nft import Nft
+from hasys.reconciler.connection_hold_filter import Hold, HoldFilter, HoldMode, hold_table_name
 from hasys.resources.virtual_ip import hold_filter
 from hasys.resources.virtual_ip.busy_connections import Activity, read_activity
-from hasys.resources.virtual_ip.hold_filter import Hold, HoldFilter, HoldMode, hold_table_name
 from tests.proofs import proves
 from tests.support.lab.guard_rig import Namespace, until
 
