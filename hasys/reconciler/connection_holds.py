@@ -186,7 +186,7 @@ def _unexpired(deadlines: Mapping[Hold, float]) -> set[Hold]:
 
 def _limits(runners: Iterable[ResourceRunner]) -> dict[str, float]:
     """Return the limit in seconds of each address that may be held. The address of a farm is never held."""
-    limits = {}
+    limits: dict[str, float] = {}
     for runner in runners:
         if isinstance(runner.resource, pb.VirtualIP):
             spec = runner.resource.spec

@@ -11,8 +11,8 @@ from contextlib import ExitStack, closing
 import pytest
 
 from hasys.guard.nft import Nft
+from hasys.reconciler import connection_hold_filter
 from hasys.reconciler.connection_hold_filter import Hold, HoldFilter, HoldMode, hold_table_name
-from hasys.resources.virtual_ip import hold_filter
 from hasys.resources.virtual_ip.busy_connections import Activity, read_activity
 from tests.proofs import proves
 from tests.support.lab.guard_rig import Namespace, until
@@ -69,7 +69,7 @@ class Network:
 
 @pytest.fixture
 def network(monkeypatch: pytest.MonkeyPatch) -> Iterator[Network]:
-    monkeypatch.setattr(hold_filter, "ELEMENT_TIMEOUT_SECONDS", 600.0)
+    monkeypatch.setattr(connection_hold_filter, "ELEMENT_TIMEOUT_SECONDS", 600.0)
     with ExitStack() as stack:
         yield Network(stack)
 
@@ -140,7 +140,7 @@ def test_connection_waits_for_the_nat_rule_and_the_program_of_a_container(networ
 
 
 def test_kernel_ends_a_hold_that_is_not_renewed(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hold_filter, "ELEMENT_TIMEOUT_SECONDS", 0.1)
+    monkeypatch.setattr(connection_hold_filter, "ELEMENT_TIMEOUT_SECONDS", 0.1)
     network.apply((HoldMode.REFUSED, VIP4))
     assert outcome(network.connect(VIP4)) == errno.ECONNREFUSED
 
