@@ -44,6 +44,12 @@ OBSERVE_AFTER_KILL_SECONDS = 2.0
 
 Clients should not notice the kill at all. The time is long enough for a restart to go wrong.
 """
+PHASE_STEP_SECONDS = 0.618
+"""Each fault comes this much later than the one before, modulo one second.
+
+The outage depends on the time since the last heartbeat. Without the delay, most runs would hit the same part of the
+cycle.
+"""
 IDLE_SECONDS = 10.0
 """The period over which the idle cost is measured."""
 
@@ -102,6 +108,7 @@ def measure(product: FailoverProduct, fault: str, runs: int) -> Series:
     series = Series(product.name, fault)
     for i in range(runs):
         active = product.stabilize()
+        time.sleep(i * PHASE_STEP_SECONDS % 1)
         start = time.monotonic()
         product.inject_fault(fault, active)
         injected_at = time.monotonic()

@@ -154,7 +154,11 @@ class Keepalived(FailoverProduct):
                 self.lab.power_on(name)
                 until(partial(self._is_backup, name), 10, f"keepalived on {name}")
                 time.sleep(3 * self._interval)  # it reacts to a resignation only after it has seen adverts
-        return self._wait_single_holder()
+        active = self._wait_single_holder()
+        # After a period with two masters, the client may still send to the one that has resigned.
+        self.lab.client.run("ip", "neighbor", "flush", "to", VIP)
+        self.probe.wait_answer(10, since=time.monotonic())
+        return active
 
     def _is_backup(self, name: str) -> bool:
         """Return whether keepalived has entered the BACKUP state since its last start, and so can take over."""
