@@ -71,10 +71,10 @@ class WaitingClients:
                 sock.recv(1)
 
 
-def start(cluster: Cluster) -> Cluster:
+def start(cluster: Cluster, manifest: str = MANIFEST) -> Cluster:
     cluster.start()
     cluster.wait_ready(2 * READY)
-    cluster.apply(MANIFEST)
+    cluster.apply(manifest)
     return cluster
 
 
@@ -174,4 +174,15 @@ def test_two_nodes_without_a_majority_reset_clients_behind_a_router() -> None:
         clients.connect(remote, [VIP])
         clients.wait_until_known()
         lab.power_off(clients.active)
+        clients.assert_all_reset()
+
+
+@pytest.mark.deep
+def test_clients_of_addresses_with_a_virtual_mac_are_reset() -> None:
+    with cluster_or_skip() as cluster, ExitStack() as stack:
+        start(cluster, MANIFEST.replace("interface: eth0", "interface: eth0, virtualMAC: auto"))
+        clients = WaitingClients(cluster, stack)
+        clients.connect(cluster.lab.client)
+        clients.wait_until_known()
+        cluster.lab.power_off(clients.active)
         clients.assert_all_reset()

@@ -62,16 +62,17 @@ def connecting_clients(lab: Lab) -> Iterator[Counter[str]]:
 
 
 @pytest.mark.deep
+@pytest.mark.parametrize("option", ["", ", virtualMAC: auto"], ids=["own MAC", "virtual MAC"])
 @proves("J9")
-def test_j9_no_connection_is_refused_in_a_switchover_or_after_a_power_loss() -> None:
+def test_j9_no_connection_is_refused_in_a_switchover_or_after_a_power_loss(option: str) -> None:
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
         cluster.start()
         cluster.wait_ready()
         cluster.apply(
             group_manifest()
-            + address_manifest(f"{ADDRESSES[0]}/24")
-            + address_manifest(f"{ADDRESSES[1]}/64", "web-ip6")
+            + address_manifest(f"{ADDRESSES[0]}/24{option}")
+            + address_manifest(f"{ADDRESSES[1]}/64{option}", "web-ip6")
             + application_manifest([sys.executable, "-c", SERVER], extra={"after": ["web-ip", "web-ip6"]})
         )
         cluster.wait_settled("web")
