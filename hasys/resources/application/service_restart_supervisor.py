@@ -207,7 +207,8 @@ class SupervisedDriver(Driver):
     async def _watch_until_exit(self) -> ServiceExit:
         """Wait until the service exits. Report it as running once it has stayed up for its start time."""
         self._start_time_passed, self._is_launched = False, True
-        self.context.on_change()
+        if self.condition.state is State.STARTING:  # An adopted service was not launched, so no connection waits.
+            self.context.on_change()
         remaining = self._service.started_at + self._policy.start_time - anyio.current_time()
         if remaining > 0:
             with anyio.move_on_after(remaining):
