@@ -62,6 +62,8 @@ class ArbiterLocks:
             {group for group in self.claim_table.claims if self.claim_table.is_lock_held(group)},
         )
         lost = self.claim_table.on_round(disk_round, now)
+        if disk_round.written is None:
+            self._suspend_claims_without_token()
         for group in lost:
             if group in owned and is_instance(group):  # this node's instance, or the peer's that it took over
                 group = instance_name(farm_of(group), self.holder.node)
@@ -86,6 +88,17 @@ class ArbiterLocks:
             if self.holder.is_extended_by(held.right, RenewalSource.LOCK) and not is_instance(group)
         }
         return effects + self.holder.extend(extensions)
+
+    def _suspend_claims_without_token(self) -> None:
+        """Suspend each claim of an earlier guard whose group this node neither holds nor has the token for.
+
+        The node may have given up the token before it could withdraw the claim. The peer may then act by a grant, and
+        its own claim is missing from the disk if its guard has restarted too.
+        """
+        own = {*self.holder.tokens(), *self.holder.held_groups()}
+        for group in self.claim_table.claims.keys() - own:
+            if not is_instance(group):
+                self.claim_table.suspend(group, self.holder.ttl)
 
     def _note_interrupted_groups(self, now: float) -> None:
         """Remember each group that has stopped because its lock expired while no leader answered.

@@ -91,6 +91,8 @@ class ClaimTable:
         self._on_disk_since: dict[str, float] = {}
         self._extra_waits: dict[str, float | None] = {}
         self._valid_until: dict[str, float] = {}
+        self._suspended: set[str] = set()
+        """The groups whose claim is owned, but may be used only after another wait."""
 
     def without_claims(self) -> ClaimTable:
         """Return the table for another policy or arbiter. It also discards the node's earlier claims on that disk."""
@@ -160,6 +162,12 @@ class ClaimTable:
         self._claims[group] = LockClaim(self._max_ballot)
         self._extra_waits[group] = extra_wait
         self._on_disk_since.pop(group, None)
+        self._suspended.discard(group)
+
+    def suspend(self, group: str, extra_wait: float) -> None:
+        """Make an owned claim wait like a new one before this node acts on it. The claim on the disk is unchanged."""
+        self._suspended.add(group)
+        self._extra_waits[group] = extra_wait
 
     def drop(self, group: str) -> None:
         """Withdraw the claim. This node does not act for the group, and will not until it has claimed the group
@@ -167,6 +175,7 @@ class ClaimTable:
         """
         for mapping in (self._claims, self._on_disk_since, self._extra_waits, self._valid_until):
             mapping.pop(group, None)
+        self._suspended.discard(group)
         self._standalone.discard(group)
         self._standalone_published.discard(group)
 
@@ -240,11 +249,12 @@ class ClaimTable:
         )
         uncontested = extra_wait is None and peer_claim is None
         if (
-            claim.owned
+            (claim.owned and group not in self._suspended)
             or uncontested
             or disk_round.read_started >= since + add_clock_drift_margin(lifetime + (extra_wait or 0.0))
         ):
             self._claims[group] = LockClaim(claim.ballot, owned=True)
+            self._suspended.discard(group)
             self._valid_until[group] = disk_round.read_started + self.lifetime
             if claim.standalone and group in self._standalone:
                 self._standalone_published.add(group)

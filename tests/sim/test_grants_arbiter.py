@@ -185,7 +185,10 @@ class HidesItsClaims(LeaderIgnoringHolder):
 
 
 class RemembersClaimsAsOwned(AggressiveLocks):
-    """Treats a claim that was still pending as owned after a restart."""
+    """Treats a claim that was still pending as owned after a restart, and acts on it at once."""
+
+    def _suspend_claims_without_token(self) -> None:
+        pass
 
     def on_round(self, disk_round: DiskRound, now: float) -> Any:
         if disk_round.written is None and disk_round.own is not None:
