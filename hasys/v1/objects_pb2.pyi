@@ -1823,17 +1823,26 @@ class VirtualIPSpec(_message.Message):
         announce_interval: _duration_pb2.Duration | None = ...,
         nodes: _abc.Iterable[_builtins.str] | None = ...,
         way_in: Global___WayIn.ValueType | None = ...,
-        disable_tickle_acks: _builtins.bool = ...,
+        disable_tickle_acks: _builtins.bool | None = ...,
         connection_hold: _duration_pb2.Duration | None = ...,
         virtual_mac: _builtins.str = ...,
-        bgp: _builtins.bool = ...,
+        bgp: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "announce_interval", b"announce_interval", "connection_hold", b"connection_hold", "interface", b"interface", "way_in", b"way_in"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_bgp", b"_bgp", "_disable_tickle_acks", b"_disable_tickle_acks", "_way_in", b"_way_in", "announce_interval", b"announce_interval", "bgp", b"bgp", "connection_hold", b"connection_hold", "disable_tickle_acks", b"disable_tickle_acks", "interface", b"interface", "way_in", b"way_in"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_way_in", b"_way_in", "address", b"address", "after", b"after", "announce_interval", b"announce_interval", "bgp", b"bgp", "connection_hold", b"connection_hold", "disable_tickle_acks", b"disable_tickle_acks", "interface", b"interface", "nodes", b"nodes", "on_start_failure", b"on_start_failure", "virtual_mac", b"virtual_mac", "way_in", b"way_in"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_bgp", b"_bgp", "_disable_tickle_acks", b"_disable_tickle_acks", "_way_in", b"_way_in", "address", b"address", "after", b"after", "announce_interval", b"announce_interval", "bgp", b"bgp", "connection_hold", b"connection_hold", "disable_tickle_acks", b"disable_tickle_acks", "interface", b"interface", "nodes", b"nodes", "on_start_failure", b"on_start_failure", "virtual_mac", b"virtual_mac", "way_in", b"way_in"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__bgp: _TypeAlias = _typing.Literal["bgp"]  # noqa: Y015
+    _WhichOneofArgType__bgp: _TypeAlias = _typing.Literal["_bgp", b"_bgp"]  # noqa: Y015
+    _WhichOneofReturnType__disable_tickle_acks: _TypeAlias = _typing.Literal["disable_tickle_acks"]  # noqa: Y015
+    _WhichOneofArgType__disable_tickle_acks: _TypeAlias = _typing.Literal["_disable_tickle_acks", b"_disable_tickle_acks"]  # noqa: Y015
     _WhichOneofReturnType__way_in: _TypeAlias = _typing.Literal["way_in"]  # noqa: Y015
     _WhichOneofArgType__way_in: _TypeAlias = _typing.Literal["_way_in", b"_way_in"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__bgp) -> _WhichOneofReturnType__bgp | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__disable_tickle_acks) -> _WhichOneofReturnType__disable_tickle_acks | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__way_in) -> _WhichOneofReturnType__way_in | None: ...
 
 Global___VirtualIPSpec: _TypeAlias = VirtualIPSpec  # noqa: Y015

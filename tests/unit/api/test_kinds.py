@@ -24,6 +24,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
         "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/group_teardown.py",
         "reconciler/virtual_ip_index.py",
+        # The clients' connections to an address are held and reset, and its BGP daemon is checked.
+        "node/doctor/bgp.py", "reconciler/connection_holds.py", "reconciler/connection_sync/service.py",
         "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexed_objects.py",
         "store/leader/cluster_status_builder.py", "store/leader/placement_input_conversion.py", "store/transaction.py",
         # Farms, monitors, sites and three other kinds refer to addresses.

@@ -64,6 +64,7 @@ async def test_driver_restarts_exactly_when_schema_says_field_restarts(
         before.virtual_ip.spec.address = "10.77.0.100/24"
         before.virtual_ip.spec.interface.ClearField("per_node")
         before.virtual_ip.spec.ClearField("nodes")  # all nodes
+        before.virtual_ip.spec.bgp = field.name == "bgp"
     elif kind == "Application":
         for name in ("run",) if field.name in SCRIPTS else SCRIPTS:
             before.application.spec.ClearField(name)  # type: ignore[arg-type]
@@ -88,6 +89,7 @@ async def test_driver_restarts_exactly_when_schema_says_field_restarts(
         cast(Systemctl, None),
         lambda database: cast(Any, KINDS),
         lambda directory: cast(Any, KINDS),
+        bgp=cast(Any, KINDS),
     )
     earlier, later = make_driver(factory, before), make_driver(factory, after)
     assert later.can_take_over(earlier) == (not field.rule.restarts)
