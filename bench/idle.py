@@ -7,7 +7,7 @@ With ``--telemetry``, each node exports metrics, which are scraped every 15 s. W
 measurement then runs on bare Python processes that only exchange the same messages (``bench.idle_floor``).
 
 CPU time (user and system) is read from /proc for each process, so other load on the machine affects it only through
-colder caches. The three figures for memory differ in how they count a page that several processes share:
+colder caches. The three memory columns differ in how they count a page that several processes share:
 
 - Resident memory counts it once for each process.
 - Proportional memory divides it among all processes of this host, including those of the lab's other machines.

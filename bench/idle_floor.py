@@ -170,7 +170,7 @@ def running_floor() -> Iterator[dict[str, int]]:
         start("agent", directory)
         yield pids
         if any(process.poll() is not None for process in processes):
-            raise RuntimeError("a process of the floor has exited, so its figures are invalid")
+            raise RuntimeError("a process of the floor has exited, so its results are invalid")
 
 
 def main(role: str, *arguments: str) -> None:

@@ -2,7 +2,7 @@
 
 The address is on ``lo`` and has a host route in a separate table (:mod:`hasys.linux.announced_routes`). FRR exports the
 address, because it prefers a connected route to any other. BIRD exports the route, because it does not read the metric
-of an address. Both carry the same metric, which becomes the MED. Whoever removes the address also deletes the route, so
+of an address. Both carry the same metric, which becomes the MED. Any removal of the address also deletes the route, so
 the guard withdraws the announcement at the end of the lease without the agent.
 """
 

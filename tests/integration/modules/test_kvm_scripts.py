@@ -38,12 +38,12 @@ class Host:
     """A directory with a guest's files, and a virsh that plays both the old and the new node."""
 
     def __init__(self, base: Path, **answers: str) -> None:
-        self.stub, self.folder = base / "bin", base.resolve() / "machines"
+        self.stub, self.directory = base / "bin", base.resolve() / "machines"
         self.stub.mkdir()
-        self.folder.mkdir()
-        self.disk = self.folder / "disk one.img"
+        self.directory.mkdir()
+        self.disk = self.directory / "disk one.img"
         self.disk.write_text("data")
-        (self.folder / "stand-in.xml").write_text("<domain/>")
+        (self.directory / "stand-in.xml").write_text("<domain/>")
         self.set(virsh=VIRSH, state="running", reason="running (booted)", cpu="", disk=str(self.disk))
         self.set(capabilities_here=CAPABILITIES, capabilities_there=CAPABILITIES)
         (self.stub / "virsh").chmod(0o755)
@@ -68,12 +68,12 @@ class Host:
         return [call for call in calls if call in ("migrate", "save", "resume", "restore", "start", "destroy")]
 
     def leftovers(self) -> list[Path]:
-        return list(self.folder.glob(".*"))
+        return list(self.directory.glob(".*"))
 
     def _run(self, command: list[str], environment: dict[str, str]) -> tuple[int, str]:
         self.set(calls="")
         result = subprocess.run(
-            [str(self.folder) if word == "/srv/vm" else word for word in command],
+            [str(self.directory) if word == "/srv/vm" else word for word in command],
             env={"PATH": f"{self.stub}:/usr/bin:/bin", **environment},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -1,8 +1,8 @@
-domain=$1 folder=$2
-definition=$folder/$domain.xml
-memory=$folder/.$domain.memory
+domain=$1 directory=$2
+definition=$directory/$domain.xml
+memory=$directory/.$domain.memory
 # The token permits one start to resume the guest. It holds the method, the epoch of that start and the disk signature.
-token=$folder/.$domain.token
+token=$directory/.$domain.token
 export LC_ALL=C
 
 # Defines the guest from its file, so that a change on one server also applies on the others. A definition with another

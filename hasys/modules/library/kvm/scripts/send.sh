@@ -12,7 +12,7 @@ one_line() {
 }
 
 write_token() {
-  echo "$1 $HASYS_MIGRATION_EPOCH $2" >"$token" && sync "$token" "$folder"
+  echo "$1 $HASYS_MIGRATION_EPOCH $2" >"$token" && sync "$token" "$directory"
 }
 
 # Aborts a migration or a save. libvirt continues either of them after virsh has been killed.
@@ -42,9 +42,9 @@ state=$(virsh domstate "$domain" 2>&1) && xml=$(virsh dumpxml "$domain") && disk
 
 # The memory matches only these disks, and a disk outside the directory is another file on the next server.
 outside=$(echo "$disks" | while IFS= read -r disk; do
-  [ -z "$disk" ] || case $(realpath -e -- "$disk" 2>/dev/null) in "$folder"/*) ;; *) echo "$disk" ;; esac
+  [ -z "$disk" ] || case $(realpath -e -- "$disk" 2>/dev/null) in "$directory"/*) ;; *) echo "$disk" ;; esac
 done)
-[ -z "$outside" ] || give_up "its disk $(one_line "$outside") is not a file in $folder"
+[ -z "$outside" ] || give_up "its disk $(one_line "$outside") is not a file in $directory"
 
 # libvirt cannot check the processor of such a guest, which would crash at an instruction that is missing.
 if echo "$xml" | grep -qE "<cpu mode='(host-passthrough|maximum)'"; then
@@ -86,8 +86,8 @@ machine=$(echo "$xml" | sed -n "s/.*<type .*machine='\([^']*\)'.*/\1/p")
 echo "$capabilities" | grep -qF -- ">$machine<" ||
   give_up "${prefix}QEMU on $HASYS_MIGRATION_DESTINATION lacks the machine type $machine"
 needed=$(echo "$xml" | sed -n "s/.*<memory [^>]*>\([0-9]*\)<.*/\1/p" | head -n 1)
-[ "$(df -k --output=avail "$folder" | tail -n 1)" -gt $((needed + needed / 10)) ] ||
-  give_up "$prefix$folder has no space for its memory"
+[ "$(df -k --output=avail "$directory" | tail -n 1)" -gt $((needed + needed / 10)) ] ||
+  give_up "$prefix$directory has no space for its memory"
 
 install -m 600 /dev/null "$memory"  # libvirt logs an error if it has to create the file on a FUSE mount.
 if error=$(timeout "$save_limit" virsh save "$domain" "$memory" 2>&1) && sync "$memory" &&

@@ -10,7 +10,7 @@ give_up() {
 method=
 if [ -e "$token" ]; then
   read -r method epoch signature <"$token"
-  rm "$token" && sync "$folder" || exit 1
+  rm "$token" && sync "$directory" || exit 1
 fi
 
 if [ "$method" = live ]; then
