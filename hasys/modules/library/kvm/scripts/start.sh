@@ -36,7 +36,10 @@ if [ "$method" = saved ]; then
     give_up "its disks have changed since its memory was saved"
   error=$(virsh restore "$memory" 2>&1) || give_up "$error"
 else
-  # libvirt's own saved state is local to this server, and may be older than the disk.
+  # libvirt's own saved state is local to this server, and may be older than the disk. The boot deletes it, so a
+  # second name preserves it for the administrator.
+  saved=/var/lib/libvirt/qemu/save/$domain.save
+  [ ! -e "$saved" ] || ln "$saved" "$saved.preserved-$(date +%Y%m%d-%H%M%S)" || exit 1
   virsh start "$domain" --force-boot || exit 1
 fi
 make_fenceable
