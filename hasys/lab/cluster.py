@@ -80,8 +80,11 @@ class Cluster:
             self.lab.machine(name, host, (*prefix, *hasys_command(), role, "run", "--config", config), pid1=pid1)
 
     def wait_ready(self, timeout: float = READY) -> Status:
-        """Wait until there is a quorum and every member is ready, and return that status."""
-        return self.wait(is_ready, timeout, "every member to be ready")
+        """Wait until there is a quorum and every member is ready, and return that status.
+
+        The feed alone is not enough: a connection that a fault has stalled delivers old statuses when it resumes.
+        """
+        return self.wait_now(is_ready, timeout, "every member to be ready")
 
     def restore(self, timeout: float = READY) -> None:
         """Undo all faults and wait for every member: end packet loss, plug in cables, and power on stopped machines."""
