@@ -239,7 +239,36 @@ class Worker:
             configured = exclusions_of(self._configured_directories)
             self._primary.has_outdated_exclusions = has_other_exclusions(settings.directories, configured)
             self._primary.configure(settings)
+        elif self._receiver is not None:
+            self._apply_standby_visibility()
         self._exit_if_layout_changed()
+
+    def _apply_standby_visibility(self) -> None:
+        """Hide or show the files of a secondary replica as configured. The read-only view stays mounted throughout."""
+        opened = self._opened
+        if opened is None or self._settings is None:
+            return
+        hidden = {directory.path: directory.hidden for directory in self._configured_directories}
+        directories = tuple(replace(d, hidden=hidden.get(d.path, d.hidden)) for d in opened.settings.directories)
+        changed = [directory for directory in directories if directory not in opened.settings.directories]
+        if not changed:
+            return
+        self._check_read_only_views()  # Otherwise the new mounts would conceal that a view had been lost.
+        if self._exiting:
+            return
+        self._scratch_layers.withdraw(opened.settings.group)
+        opened.settings = replace(opened.settings, directories=directories)
+        self._settings = replace(self._settings, directories=directories)
+        for directory in changed:
+            with suppress(OSError):  # The check below reports the view as lost.
+                standby_read_only_mount.unmount(directory.path, keep_view=True)
+                standby_read_only_mount.mount_view(directory.path, directory.hidden)
+        self._offer_scratch_layers(opened.settings)
+        self._check_read_only_views()
+
+    def _offer_scratch_layers(self, settings: Settings) -> None:
+        offered = (OfferedDirectory(settings.group, d.name, d.path, d.hidden) for d in settings.directories)
+        self._scratch_layers.offer(settings.group, offered)
 
     def _on_layout_mismatch(self) -> None:
         self._layout_mismatch = True
@@ -276,8 +305,7 @@ class Worker:
         except (Refused, OSError) as e:
             self._retry_opening_replica(e)
             return
-        offered = (OfferedDirectory(settings.group, d.name, d.path, d.hidden) for d in settings.directories)
-        self._scratch_layers.offer(settings.group, offered)
+        self._offer_scratch_layers(settings)
         self._mount_watcher.start()
         opened = self._opened
         if opened.write_tracker.needs_external_change_scan:
@@ -357,6 +385,7 @@ class Worker:
         self._keepalives = KeepaliveSender(opened.settings.loss_timeout, opened.stall_detectors())
         self._record_lag()
         self._index_quarantined_backups()
+        self._apply_standby_visibility()  # The setting may have changed while the replica was being opened.
         self._report_state()
 
     def _index_quarantined_backups(self) -> None:

@@ -42,6 +42,26 @@ def test_directories_form_one_replica_and_a_standby_shows_or_hides_each(tmp_path
         (n2.path / "a").unlink()
 
 
+def test_standby_hides_and_shows_its_files_without_a_move_or_a_resync(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        worker = n2.worker
+        for name, hidden, visible in (("a", True, set()), ("b", False, {"a", "b"})):
+            for node, other in ((n1, n2), (n2, n1)):
+                node.configure([other], {"data": {"hidden": hidden}})
+                node.connect_agent()
+            (n1.path / name).write_bytes(b"x")
+            wait_until(lambda visible=visible: set(os.listdir(n2.path)) - {".hasys"} == visible, f"hidden={hidden}", n2)
+            with pytest.raises(OSError, match="Read-only"):
+                (n2.path / "stray").write_bytes(b"x")
+        env.wait_in_sync(n1, n2)
+        assert n2.worker is worker
+        assert worker.poll() is None
+        assert n2.events == []
+
+
 @pytest.mark.parametrize("is_primary", [True, False])
 def test_directory_rejects_writes_after_its_worker_is_killed(tmp_path: Path, is_primary: bool) -> None:
     with create_environment(tmp_path) as env:
