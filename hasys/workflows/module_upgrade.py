@@ -27,6 +27,8 @@ SITE_ADDRESS_KEY = "site-address"
 """The key under which a group's addresses at other sites are saved with its parameter values."""
 OBJECTS_KEY = "module.objects"
 """The key under which the objects that the module created are saved. No parameter can have this name."""
+WRITE_MODE_KEY = "write-mode"
+"""The parameter of the library's ``parts/storage`` that selects the write mode of the directory ``GROUP-data``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,21 @@ class StoredGroup:
     def directories(self) -> set[str]:
         """The paths of the group's replicated directories."""
         return directory_paths(self.members.values())
+
+    @property
+    def data_directory(self) -> Ref:
+        """The name that the library's ``parts/storage`` gives to the replicated directory. It need not exist."""
+        return Ref("ReplicatedDirectory", self.group.metadata.name, f"{self.group.metadata.name}-data")
+
+    @property
+    def values(self) -> dict[str, str]:
+        """The saved parameter values, with the current write mode, which a user may have changed in the manifest."""
+        values = dict(self.group.spec.module.answers)
+        if directory := self.members.get(self.data_directory):
+            values[WRITE_MODE_KEY] = pb.ReplicatedDirectorySpec.WriteMode.Name(
+                directory.replicated_directory.spec.write_mode
+            )
+        return values
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,11 +108,16 @@ def merge_objects(definition: Module, rendered: Sequence[pb.Object], stored: Sto
     others = {ref: obj for ref, obj in stored.members.items() if ref not in defined}
     kept = {ref: obj for ref, obj in others.items() if (ref.kind, ref.name) not in created}
     objects = [copy_object(obj) for obj in rendered]
+    has_write_mode = any(parameter.name == WRITE_MODE_KEY for parameter in definition.parameters)
     for obj in objects:
+        before = stored.members.get(ref_of(obj))
         if obj.HasField("group"):
             _keep_group_settings(obj.group, stored.group)
         else:
-            _keep_member_settings(obj, stored.members.get(ref_of(obj)), {ref.name for ref in kept})
+            _keep_member_settings(obj, before, {ref.name for ref in kept})
+        is_mode_chosen = has_write_mode and ref_of(obj) == stored.data_directory
+        if obj.HasField("replicated_directory") and before is not None and not is_mode_chosen:
+            obj.replicated_directory.spec.write_mode = before.replicated_directory.spec.write_mode
     return MergedObjects(objects, list(kept.values()), [ref for ref in others if ref not in kept])
 
 
@@ -193,8 +215,6 @@ def _keep_member_settings(obj: pb.Object, stored: pb.Object | None, kept_names: 
     if obj.HasField("replicated_directory"):
         obj.replicated_directory.spec.first_copy = before.replicated_directory.spec.first_copy
         obj.replicated_directory.spec.both_may_write |= before.replicated_directory.spec.both_may_write
-        if stored is not None:
-            obj.replicated_directory.spec.write_mode = stored.replicated_directory.spec.write_mode
     if stored is None:
         return
     if obj.HasField("postgresql"):

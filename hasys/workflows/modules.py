@@ -98,8 +98,8 @@ async def select_nodes_and_saved_values(
     if group in groups and not is_upgrade:
         raise _group_exists_error(group)
     if is_upgrade:
-        spec = groups[group].spec
-        return [node.name for node in sorted(spec.nodes, key=lambda n: -n.priority)], dict(spec.module.answers)
+        stored = await module_upgrade.fetch_stored_group(cluster, group)
+        return [node.name for node in sorted(stored.group.spec.nodes, key=lambda n: -n.priority)], stored.values
     return list(requested) or [local_node, *(name for name in servers if name != local_node)], {}
 
 

@@ -28,7 +28,7 @@ from tests.support.messages import has_message, pattern
 VALUES = {
     "address": "192.0.2.9/24", "unit": "mariadb.service", "folder": "/var/lib/mysql", "socket": "/run/m.sock",
     "port": "3306", "data": "directory", "config-folder": "/etc/mysql", "config": "replicated", "config-exclude": "",
-    "cloud": "", "check-address": "yes",
+    "cloud": "", "check-address": "yes", "write-mode": "WriteThrough",
 }  # fmt: skip
 GROUP, CONFIG = Ref("Group", "", "db"), Ref("ReplicatedDirectory", "db", "db-config")
 SERVER, OWN_MONITOR = Ref("SystemdUnit", "db", "db-server"), Ref("Monitor", "db", "disk")
@@ -156,6 +156,13 @@ def test_configuration_is_replicated_and_mounted_before_the_service_starts(serve
     assert "db-config" in servers.objects[SERVER].systemd_unit.spec.after
 
 
+def test_write_mode_applies_to_the_data_and_not_to_the_configuration(servers: Servers) -> None:
+    install(servers, {"write-mode": "WriteBack"})
+    data = servers.objects[Ref("ReplicatedDirectory", "db", "db-data")]
+    assert data.replicated_directory.spec.write_mode == pb.ReplicatedDirectorySpec.WriteBack
+    assert servers.objects[CONFIG].replicated_directory.spec.write_mode == pb.ReplicatedDirectorySpec.WriteThrough
+
+
 @pytest.mark.parametrize(("node", "config"), [("n1", "replicated"), ("n2", "local")])
 def test_service_on_loopback_is_refused_with_the_setting_to_change(servers: Servers, node: str, config: str) -> None:
     servers.bind_address[node] = "127.0.0.1"
@@ -280,6 +287,18 @@ def test_upgrade_keeps_the_settings_of_the_group_and_restarts_nothing(servers: S
     assert ([node.priority for node in spec.nodes], spec.failover.mode) == ([100, 200], spec.failover.Manual)
     assert (spec.failover.stop_timeout.seconds, dict(servers.group.metadata.labels)) == (120, {"team": "shop"})
     assert (servers.objects[CONFIG].replicated_directory.spec.first_copy, servers.history) == ("", ["apply"])
+
+
+def test_upgrade_starts_from_the_current_write_mode_and_can_change_it(servers: Servers) -> None:
+    install_and_run_on(servers, "n2")
+    data = Ref("ReplicatedDirectory", "db", "db-data")
+    servers.objects[data].replicated_directory.spec.write_mode = pb.ReplicatedDirectorySpec.WriteBack
+    _, saved = virtual_time.run(
+        modules.select_nodes_and_saved_values(cast(Client, servers), "db", (), "", is_upgrade=True)
+    )
+    assert saved["write-mode"] == "WriteBack"
+    install(servers, {"write-mode": "WriteThrough"}, is_upgrade=True)
+    assert servers.objects[data].replicated_directory.spec.write_mode == pb.ReplicatedDirectorySpec.WriteThrough
 
 
 def test_upgrade_that_adds_the_configuration_restarts_the_group_on_the_active(servers: Servers) -> None:

@@ -17,6 +17,20 @@ parameters:
         directory: hasys가 디렉터리를 모든 노드에 복제합니다. 다른 것은 필요 없습니다.
         volume: DRBD가 노드 간에 로컬 디스크를 복제합니다. 가장 빠릅니다.
         disk: 모든 노드가 디스크 하나를 공유합니다 (SAN, iSCSI).
+  - name: write-mode
+    type: choice
+    of: [WriteThrough, WriteBack]
+    default: WriteThrough
+    when: {data: directory}
+    advanced: true
+    title: {en: "Write mode of the replicated directory", ko: "복제 디렉터리의 쓰기 모드"}
+    help:
+      en: |
+        WriteThrough: every change waits for the other servers.
+        WriteBack: only fsync waits. Small writes are much faster, but a failover can lose changes that were not synced.
+      ko: |
+        WriteThrough: 모든 변경이 다른 노드를 기다립니다.
+        WriteBack: fsync만 기다립니다. 작은 쓰기가 훨씬 빠르지만, 절체 시 fsync하지 않은 변경은 유실될 수 있습니다.
   - name: device
     type: path
     when: {data: "volume,disk"}

@@ -4,6 +4,7 @@ kind: ReplicatedDirectory
 metadata: {name: <group>-data, group: <group>}
 spec:
   path: <folder>
+  writeMode: <write-mode>
   firstCopy: <here>            # This node's files are used. Existing files on the other nodes are set aside.
 ---
 when: {data: volume}
