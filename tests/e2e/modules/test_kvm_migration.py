@@ -92,6 +92,16 @@ def test_memory_is_saved_if_the_standby_hides_the_disk_or_the_guest_is_paused(gu
     assert ["memory was saved" in message for message in guest.events("MigrationFailed")] == [True] * 3
 
 
+def test_state_that_libvirt_saved_is_preserved_but_not_resumed(guest: LinuxGuest) -> None:
+    machine, boot_id = guest.cluster.machine(guest.active), guest.identity()[0]
+    machine.run("virsh", "managedsave", "notes", timeout=PROGRESS)
+    find = ("find", "/var/lib/libvirt/qemu/save", "-name", "notes.save.preserved-*", "-size", "+1M")
+    until(lambda: machine.run(*find), PROGRESS, "the saved state to be preserved", every=0.5)
+    wait_served_by(guest, machine)
+    assert guest.identity()[0] != boot_id
+    assert machine.run(*find)
+
+
 def test_guest_moves_gracefully_if_the_migration_is_aborted_or_an_agent_dies(
     guest: LinuxGuest,
 ) -> None:
