@@ -6,12 +6,15 @@ root, mmdebstrap and access to a Debian mirror.
 
 from __future__ import annotations
 
+import fcntl
 import gzip
 import hashlib
 import lzma
 import re
 import shutil
 import subprocess
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.lab.shell import run
@@ -41,26 +44,46 @@ _XZ_MAGIC = b"\xfd7zXZ\x00"
 _TIMEOUT_SECONDS = 1800.0
 
 
-def ensure(directory: Path) -> None:
-    """Build the image in a directory, unless that already holds one from the same packages and guest files."""
-    scripts = [path.read_bytes() for path in sorted(GUEST_FILES.iterdir()) if path.is_file()]
-    digest = hashlib.sha256(repr((SUITE, PACKAGES, MODULES, BOOT_MODULES, scripts)).encode()).hexdigest()
-    stamp = directory / "contents"
-    if stamp.exists() and stamp.read_text() == digest:
-        return
-    shutil.rmtree(directory, ignore_errors=True)
-    downloads = directory / "downloads"
-    downloads.mkdir(parents=True)
-    _build_root(directory / "root")
-    modules = _install_kernel(directory, downloads)
-    _build_initramfs(directory, downloads, modules)
-    shutil.rmtree(downloads)
-    stamp.write_text(digest)
+@dataclass(frozen=True)
+class Recipe:
+    """The contents of an image. The default is Debian 12 with everything that the DRBD and IPVS tests need."""
+
+    suite: str = SUITE
+    packages: tuple[str, ...] = PACKAGES
+    modules: tuple[str, ...] = MODULES
+    boot_modules: tuple[str, ...] = BOOT_MODULES
+
+    def digest(self) -> str:
+        scripts = [path.read_bytes() for path in sorted(GUEST_FILES.iterdir()) if path.is_file()]
+        contents = (self.suite, self.packages, self.modules, self.boot_modules, scripts)
+        return hashlib.sha256(repr(contents).encode()).hexdigest()
 
 
-def _build_root(root: Path) -> None:
-    run("mmdebstrap", "--quiet", "--variant=apt", f"--include={','.join(PACKAGES)}", SUITE, str(root), feed="",
-        timeout=_TIMEOUT_SECONDS)  # fmt: skip
+DEFAULT = Recipe()
+
+
+def ensure(directory: Path, recipe: Recipe = DEFAULT) -> None:
+    """Build the image in a directory, unless that already holds one from the same recipe and guest files."""
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    with directory.with_name(f"{directory.name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        stamp = directory / "contents"
+        if stamp.exists() and stamp.read_text() == recipe.digest():
+            return
+        shutil.rmtree(directory, ignore_errors=True)
+        downloads = directory / "downloads"
+        downloads.mkdir(parents=True)
+        _build_root(directory / "root", recipe)
+        apt = _apt_options(directory / "root", downloads)
+        modules = _install_kernel(directory, downloads, apt, recipe)
+        _build_initramfs(directory, downloads, modules, recipe)
+        shutil.rmtree(downloads)
+        stamp.write_text(recipe.digest())
+
+
+def _build_root(root: Path, recipe: Recipe) -> None:
+    run("mmdebstrap", "--quiet", "--variant=apt", f"--include={','.join(recipe.packages)}", recipe.suite, str(root),
+        feed="", timeout=_TIMEOUT_SECONDS)  # fmt: skip
     for unused in ("var/cache/apt", "var/lib/apt/lists", "usr/share/doc", "usr/share/man", "usr/share/locale"):
         shutil.rmtree(root / unused, ignore_errors=True)
     (root / "vml").mkdir()
@@ -68,26 +91,40 @@ def _build_root(root: Path) -> None:
         _copy_program(GUEST_FILES / name, root / "vml" / name)
 
 
-def _unpack(package: str, downloads: Path) -> Path:
+def _apt_options(root: Path, downloads: Path) -> list[str]:
+    """Fetch the package lists of the image's suite, and return the options that make the host's apt use them."""
+    (downloads / "lists/partial").mkdir(parents=True)
+    settings = {
+        "Dir::Etc::SourceList": root / "etc/apt/sources.list",
+        "Dir::Etc::SourceParts": root / "etc/apt/sources.list.d",
+        "Dir::State::Lists": downloads / "lists",
+        "Dir::State::Status": root / "var/lib/dpkg/status",
+        "Dir::Cache": downloads,
+    }
+    options = [f"-o{name}={value}" for name, value in settings.items()]
+    run("apt-get", *options, "update", "-qq", timeout=_TIMEOUT_SECONDS)
+    return options
+
+
+def _unpack(package: str, downloads: Path, apt: Sequence[str] = ()) -> Path:
     """Download and unpack a Debian package without installing it, and return the directory with its files."""
-    run("env", "-C", str(downloads), "apt-get", "download", "-qq", package, timeout=_TIMEOUT_SECONDS)
+    run("env", "-C", str(downloads), "apt-get", *apt, "download", "-qq", package, timeout=_TIMEOUT_SECONDS)
     (archive,) = downloads.glob(f"{package}_*.deb")
     run("dpkg-deb", "-x", str(archive), str(downloads / package), timeout=_TIMEOUT_SECONDS)
     return downloads / package
 
 
-def _install_kernel(directory: Path, downloads: Path) -> Path:
+def _install_kernel(directory: Path, downloads: Path, apt: Sequence[str], recipe: Recipe) -> Path:
     """Write ``vmlinux``, copy the modules into the root file system, and return their directory."""
-    version = re.findall(r"linux-image-(\d\S+)", run("apt-cache", "depends", KERNEL_PACKAGE, timeout=_TIMEOUT_SECONDS))[
-        0
-    ]
-    unpacked = _unpack(f"linux-image-{version}", downloads)
+    dependencies = run("apt-cache", *apt, "depends", KERNEL_PACKAGE, timeout=_TIMEOUT_SECONDS)
+    version = re.findall(r"linux-image-(\d\S+)", dependencies)[0]
+    unpacked = _unpack(f"linux-image-{version}", downloads, apt)
     compressed = (unpacked / "boot" / f"vmlinuz-{version}").read_bytes()
     # QEMU boots a plain ELF kernel directly. Under emulation, that saves seconds of decompression at every boot.
     (directory / "vmlinux").write_bytes(lzma.LZMADecompressor().decompress(compressed[compressed.index(_XZ_MAGIC) :]))
-    source, target = unpacked / "lib/modules" / version, directory / "root/usr/lib/modules" / version
+    source, target = unpacked / "lib/modules" / version, directory / "root/lib/modules" / version
     target.mkdir(parents=True)
-    selected = [*source.glob("modules.*"), *(source / "kernel" / part for part in MODULES)]
+    selected = [*source.glob("modules.*"), *(source / "kernel" / part for part in recipe.modules)]
     for path in filter(Path.exists, selected):
         moved = target / path.relative_to(source)
         moved.parent.mkdir(parents=True, exist_ok=True)
@@ -96,22 +133,22 @@ def _install_kernel(directory: Path, downloads: Path) -> Path:
     return target
 
 
-def _load_order(modules: Path) -> list[str]:
+def _load_order(modules: Path, recipe: Recipe) -> list[str]:
     """Return the files of the boot modules and their dependencies, dependencies first."""
     chains = {}
     for line in (modules / "modules.dep").read_text().splitlines():
         file, _, dependencies = line.partition(":")
         chains[Path(file).name.partition(".ko")[0].replace("-", "_")] = [*reversed(dependencies.split()), file]
-    return list(dict.fromkeys(file for name in BOOT_MODULES for file in chains.get(name, ())))
+    return list(dict.fromkeys(file for name in recipe.boot_modules for file in chains.get(name, ())))
 
 
-def _build_initramfs(directory: Path, downloads: Path, modules: Path) -> None:
+def _build_initramfs(directory: Path, downloads: Path, modules: Path, recipe: Recipe) -> None:
     tree = downloads / "initramfs"
     for name in ("bin", "modules"):
         (tree / name).mkdir(parents=True)
     _copy_program(_unpack("busybox-static", downloads) / "bin/busybox", tree / "bin/busybox")
     _copy_program(GUEST_FILES / "initramfs-init", tree / "init")
-    files = _load_order(modules)
+    files = _load_order(modules, recipe)
     for file in files:
         shutil.copy(modules / file, tree / "modules")
     (tree / "modules.order").write_text("".join(f"/modules/{Path(file).name}\n" for file in files))

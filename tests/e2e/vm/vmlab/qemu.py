@@ -54,7 +54,7 @@ class Guest:
     def __init__(
         self, image: Path, name: str, directory: Path, *, accelerator: str, taps: Mapping[str, str] | None = None,
         disks: Sequence[str] = (), shares: Sequence[tuple[str, str]] = (), memory: int = 384,
-        init: str = "/vml/guest-init", preexec: Callable[[], None] | None = None,
+        init: str = "/vml/guest-init", preexec: Callable[[], None] | None = None, kernel_options: Sequence[str] = (),
     ) -> None:  # fmt: skip
         """Describe the guest.
 
@@ -64,6 +64,7 @@ class Guest:
         :param shares: pairs of a host directory and its read-only mount point in the guest.
         :param memory: in MiB.
         :param preexec: is called in QEMU's process before it starts.
+        :param kernel_options: are added to the kernel's command line.
         """
         directory.mkdir(parents=True, exist_ok=True)
         self.name = name
@@ -71,7 +72,7 @@ class Guest:
         self.proc: subprocess.Popen[bytes] | None = None
         self._directory, self._preexec = directory, preexec
         taps = taps or {}
-        options = [f"vml.name={name}", f"vml.init={init}", f"vml.ip={','.join(taps.values())}"]
+        options = [f"vml.name={name}", f"vml.init={init}", f"vml.ip={','.join(taps.values())}", *kernel_options]
         options += [f"vml.share=s{number}:{target}" for number, (_, target) in enumerate(shares)]
         options += ["vml.state=/dev/vda"] if disks else []
         self.command = [
