@@ -27,6 +27,7 @@ from hasys.node.doctor.connectivity import check_connectivity
 from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
+from hasys.node.doctor.network_managers import check_network_managers
 from hasys.node.doctor.policy_change import check_policy_change
 from hasys.node.doctor.replication_port_lookup import replication_ports
 from hasys.node.doctor.router import check_configured_router
@@ -112,7 +113,7 @@ def run_checks(path: Path | None) -> Iterable[Finding]:
     yield from check_saved_rulesets()
     yield host_checks.check_cgroups()
     yield host_checks.check_clock_synchronized()
-    yield from host_checks.check_network_managers()
+    yield from check_network_managers()
     yield host_checks.check_nonlocal_bind()
     if path is None and (shared := list(check_shared_witness())):
         yield from shared

@@ -14,7 +14,6 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -359,7 +358,7 @@ def check_nonlocal_bind() -> Finding:
         return Finding(
             GOOD, check, msg("doctor.nonlocal_bind_on", "on: programs can bind to an address that another node holds")
         )
-    unmanaged = [name for name in _LISTENER_PROGRAMS if _is_program_running(name, in_groups=False)]
+    unmanaged = [name for name in _LISTENER_PROGRAMS if is_program_running(name, in_groups=False)]
     if not unmanaged:
         return Finding(
             GOOD,
@@ -382,30 +381,6 @@ def check_nonlocal_bind() -> Finding:
         ),
         fix,
     )
-
-
-def check_network_managers() -> Iterable[Finding]:
-    """Yield a finding for each running network manager, which may remove a virtual IP address without hasys's
-    knowledge.
-    """
-    if _is_program_running("systemd-networkd"):
-        settings = "\n".join(_read_config_files("/etc/systemd/networkd.conf", "/etc/systemd/networkd.conf.d"))
-        if re.search(r"(?mi)^\s*ManageForeignRoutes\s*=\s*(no|false|0)", settings):
-            yield Finding(GOOD, "systemd-networkd", msg("doctor.foreign_routes_kept", "does not remove foreign routes"))
-        else:
-            fix = msg(
-                "doctor.configure_networkd",
-                "it removes foreign addresses and routes when it restarts; set [Network] "
-                "ManageForeignRoutes=no in /etc/systemd/networkd.conf, and KeepConfiguration=yes in the "
-                "interfaces' .network files",
-            )
-            yield Finding(WARN, "systemd-networkd", msg("doctor.manages_network", "manages the network"), fix)
-    if _is_program_running("NetworkManager"):
-        fix = msg(
-            "doctor.configure_network_manager",
-            "it may reset addresses when a profile is reactivated; set the service interface to unmanaged",
-        )
-        yield Finding(WARN, "NetworkManager", msg("doctor.manages_network", "manages the network"), fix)
 
 
 def check_certificate(check: str, path: Path) -> Finding:
@@ -614,7 +589,7 @@ def is_port_in_use(address: str, port: int) -> bool:
     return False
 
 
-def _is_program_running(program: str, *, in_groups: bool = True) -> bool:
+def is_program_running(program: str, *, in_groups: bool = True) -> bool:
     """Return whether a process with this program name is running.
 
     The process list is read directly, so the check also works without systemd. With ``in_groups``, processes that hasys
@@ -624,12 +599,3 @@ def _is_program_running(program: str, *, in_groups: bool = True) -> bool:
         read_value(process / "comm") == program[:15] and (in_groups or "hasys" not in read_value(process / "cgroup"))
         for process in _PROC_DIR.glob("[0-9]*")
     )
-
-
-def _read_config_files(*paths: str) -> Iterable[str]:
-    """Yield the content of each file in ``paths``, and of the ``*.conf`` files of each directory in ``paths``."""
-    for path in map(Path, paths):
-        files = sorted(path.glob("*.conf")) if path.is_dir() else [path]
-        for file in files:
-            if file.is_file():
-                yield file.read_text("utf-8", "replace")
