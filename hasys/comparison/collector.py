@@ -104,6 +104,7 @@ class Collector:
             *("timeout", "--signal=KILL", str(_READ_TIMEOUT_SECONDS)),
             *("grep", "--recursive", "--no-filename", "--no-messages", "--binary-files=without-match"),
             *("--devices=skip", "--max-count=2000", "--exclude=*~", "--exclude=*.dpkg-*", "--exclude=*.bak"),
+            *("--exclude=*.rpmnew", "--exclude=*.rpmsave"),
             *("--invert-match", "--regexp=^[[:space:]]*\\([#;]\\|$\\)", "--"),
             *(self._machine.root + path for path in sorted(paths)),
         ]

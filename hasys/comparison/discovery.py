@@ -35,13 +35,14 @@ _VOLATILE = ("/proc", "/sys", "/dev", "/run", "/tmp", "/var/tmp", "/var/cache", 
 _MACHINE_FILES = frozenset(f"/etc/{name}" for name in (
     "passwd", "group", "shadow", "gshadow", "hosts", "hostname", "resolv.conf", "fstab", "mtab", "machine-id",
     "localtime", "os-release", "debian_version", "ld.so.cache", "default/locale", "ssl/certs/ca-certificates.crt",
+    "locale.conf", "redhat-release", "system-release", "pki/tls/certs/ca-bundle.crt", "ssl/ca-bundle.pem",
 ))  # fmt: skip
 """The files that describe the whole machine. Other keys cover the parts of them that matter."""
 _SHARED_DIRECTORIES = re.compile(
     r"/etc/(default|sysconfig|init\.d|init|rc.*\.d|pam\.d|apparmor(\.d)?|security|systemd|ssl|pki|sudoers\.d|apt|dpkg|"
     r"cron\..*|logrotate\.d|logcheck|rsyslog\.d|sysctl\.d|ufw|insserv.*|network|NetworkManager|ppp|dhcp|resolvconf|"
     r"dbus-1|profile\.d|bash_completion\.d|alternatives|udev|modprobe\.d|tmpfiles\.d|ld\.so\.conf\.d|xdg|X11|skel|sv|"
-    r"runit|letsencrypt|terminfo|monit|avahi|fonts)(/|$)"
+    r"runit|letsencrypt|terminfo|monit|avahi|fonts|dnf|yum\.repos\.d|zypp|rpm|firewalld|selinux|permissions\.d)(/|$)"
 )
 """The directories in /etc to which many packages add files. A service depends only on its own files there."""
 _SERVICE_FILES = ("/etc/default", "/etc/sysconfig", "/etc/pam.d", "/etc/apparmor.d", "/etc/security")
@@ -317,7 +318,14 @@ class Discovery:
             path = os.path.dirname(path)
 
     def _add_conventional_configuration(self, name: str) -> None:
-        for pattern in ("/etc/{}", "/etc/{}.conf", "/etc/{}.d", "/etc/default/{}", "/usr/local/etc/{}"):
+        for pattern in (
+            "/etc/{}",
+            "/etc/{}.conf",
+            "/etc/{}.d",
+            "/etc/default/{}",
+            "/etc/sysconfig/{}",
+            "/usr/local/etc/{}",
+        ):
             self._add_configuration(pattern.format(name))
 
     def _add_configuration(self, path: str, depth: int = 0) -> None:

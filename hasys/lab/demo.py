@@ -20,6 +20,7 @@ from hasys.lab.playground import Playground
 from hasys.lab.screen import Screen, open_screen
 from hasys.lab.shell import LabError
 from hasys.lab.verdict import Outage
+from hasys.util.install_hints import APT, format_command
 
 VIP, PORT, GROUP = "10.77.0.100", 8080, "web"
 _PAUSE_SECONDS = 2.0
@@ -34,7 +35,7 @@ def run(keep: bool = False, data: bool = False, manager: bool = False) -> int:
     """
     unmet = missing()
     if data and not unmet and not database.version():
-        unmet = "--data needs PostgreSQL: apt install postgresql"
+        unmet = f"--data needs PostgreSQL from Debian or Ubuntu: {format_command(APT, 'postgresql')}"
     if unmet:
         click.echo(f"hasys demo {unmet}", err=True)
         return 1
@@ -204,7 +205,7 @@ class _DatabaseDemo(_WebDemo):
         self._lab.record.data.chmod(0o711)  # the postgres user needs access
         for name in self._cluster.nodes:
             database.install(self._cluster.machine(name))
-        self._screen.say("apt install postgresql, on n1 and n2")
+        self._screen.say(f"{format_command(APT, 'postgresql')}, on n1 and n2")
 
     def serve(self) -> None:
         first, manifest = self._cluster.machine("n1"), self._lab.record.data / "db.yaml"

@@ -26,6 +26,7 @@ from hasys.lab.machine import Machine, Spec
 from hasys.lab.registry import Record
 from hasys.lab.shell import LabError
 from hasys.lab.switch import OBSERVER, Switch, port_name
+from hasys.util.install_hints import install_command
 
 AnyInstrument = TypeVar("AnyInstrument", bound=Instrument)
 
@@ -41,7 +42,7 @@ def missing() -> str | None:
         return "needs root to create network namespaces; run it with sudo"
     for program in ("ip", "nft", "nsenter", "unshare"):
         if not any(os.access(Path(d) / program, os.X_OK) for d in os.get_exec_path()):
-            return f"needs the program {program}: apt install iproute2 nftables util-linux"
+            return f"needs the program {program}: {install_command('iproute2', 'nftables', 'util-linux')}"
     try:
         registry.cgroup_mount()
     except LabError as e:

@@ -22,6 +22,7 @@ from hasys.lab.shell import LabError, until
 from hasys.modules import templates
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import ModuleTest, values_for_test
+from hasys.util.install_hints import APT, format_command
 
 FAULTS = ("kill", "move", "power")
 PROGRESS = 180.0
@@ -86,7 +87,7 @@ class Play:
         """Boot the servers and set up the service independently on each. Raises :class:`LabError`."""
         missing = missing_packages(self._test.packages)
         if missing:
-            raise LabError(f"the test needs packages that are not installed: apt install {' '.join(missing)}")
+            raise LabError(f"the test needs packages that are not installed: {format_command(APT, *missing)}")
         self.cluster.lab.record.data.chmod(0o711)  # the service's user needs access
         booted.start(self.cluster, whole=True)
         with ThreadPoolExecutor() as executor:

@@ -18,6 +18,7 @@ from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.modules.parameter_types import PARSERS, Value
+from hasys.util.install_hints import placeholder
 
 MODULE_FILE, OBJECTS_FILE, TEST_FILE, SCRIPTS_PREFIX = "module.yaml", "objects.yaml", "test.yaml", "scripts/"
 BUILTIN_VARIABLES = ("group", "nodes", "here", "module")
@@ -31,7 +32,7 @@ _ALLOWED_FIELDS = {
         "name", "version", "title", "about", "needs", "listens", "parameters", "notes", "proven", "include", "prepare",
     },
     "parameter": {"name", "type", "title", "help", "default", "find", "of", "when", "optional", "advanced"},
-    "need": {"test", "else", "when"},
+    "need": {"test", "else", "install", "when"},
     "listener": {"port", "addresses", "setting", "when"},
     "step": {"run", "undo", "undo-if", "when"},
 }  # fmt: skip
@@ -280,7 +281,8 @@ class _ModuleParser:
             location = f"needs[{n}]"
             fields = self.expect_mapping(item, location, "need")
             test = tuple(map(str, self.expect_list(fields.get("test", []), f"{location}: test")))
-            if not test or not fields.get("else"):
+            packages = tuple(map(str, self.expect_list(fields.get("install", []), f"{location}: install")))
+            if not test or not (fields.get("else") or packages):
                 self.errors.append(
                     msg(
                         "module_definition.invalid_requirement",
@@ -290,7 +292,7 @@ class _ModuleParser:
                 )
             when = self.parse_condition(fields, location)
             self.check_condition_parameters(when, f"{location}: when", names)
-            yield Requirement(test, str(fields.get("else", "")), when)
+            yield Requirement(test, _describe_requirement(str(fields.get("else", "")), packages), when)
 
     def parse_prepare_steps(self, raw: object, names: set[str]) -> Iterator[PrepareStep]:
         for n, item in enumerate(self.expect_list(raw, "prepare")):
@@ -404,6 +406,18 @@ class _ModuleParser:
         """Return a field's text by language. A plain string counts as English."""
         raw = fields.get(name, "")
         return {str(k): str(v) for k, v in raw.items()} if isinstance(raw, dict) else {"en": str(raw)} if raw else {}
+
+
+def _describe_requirement(advice: str, packages: tuple[str, ...]) -> str:
+    """Return the message for a requirement that is not met. The node that fails it decides the install command."""
+    if not packages:
+        return advice
+    command = placeholder(*packages)
+    if advice:
+        return f"{advice}: {command}"
+    return msg(
+        "module_install.package_missing", "a required program or service is missing; run '{command}'", command=command
+    )
 
 
 def _order_by_conditions(parameters: tuple[Parameter, ...]) -> tuple[Parameter, ...]:

@@ -23,6 +23,7 @@ from hasys.model.log_format import escape_to_one_line
 from hasys.model.text_file_decoding import decode
 from hasys.resources.system_commands import MAX_OUTPUT_BYTES, CommandRunner
 from hasys.util.files import check_private, memory_file
+from hasys.util.install_hints import install_command
 from hasys.v1 import objects_pb2 as pb
 
 MAX_ATTEMPTS = 3
@@ -137,7 +138,8 @@ def find_agent(agent: str) -> str:
     raise FenceFailed(
         msg(
             "fence_agent.not_installed",
-            "{agent} is not installed on this node; run 'apt-get install fence-agents'",
+            "{agent} is not installed on this node; run '{command}'",
+            command=install_command("fence-agents"),
             agent=agent,
         )
     )

@@ -29,6 +29,7 @@ from hasys.resources.driver import Driver, DriverContext, FenceTarget, Permanent
 from hasys.resources.kind_registration import Implementation
 from hasys.resources.system_commands import CommandHung, CommandRunner
 from hasys.util.files import PUBLIC_MODE, replace_file
+from hasys.util.install_hints import install_command
 from hasys.v1 import objects_pb2 as pb
 
 CHECK_SECONDS = 5.0
@@ -37,7 +38,7 @@ COMMAND_TIMEOUT_SECONDS = 10.0
 """The timeout for one command."""
 RUN_DIR = Path("/run/hasys")
 """The directory for SMB share definitions, which must not survive a reboot."""
-PACKAGES = {"exportfs": "nfs-kernel-server (nfs-utils)", "testparm": "samba", "smbcontrol": "samba"}
+PACKAGES = {"exportfs": "nfs-kernel-server", "testparm": "samba", "smbcontrol": "samba"}
 
 
 class ShareExporter(ABC):
@@ -77,10 +78,10 @@ class ShareExporter(ABC):
             raise PermanentError(
                 msg(
                     "share.tool_missing",
-                    "cannot run {program}: {error}; install {package} on this node",
+                    "cannot run {program}: {error}; run '{command}' on this node",
                     program=argv[0],
                     error=e.strerror,
-                    package=PACKAGES[argv[0]],
+                    command=install_command(PACKAGES[argv[0]]),
                 )
             ) from None
         if code != 0:
@@ -220,7 +221,8 @@ class SmbExporter(ShareExporter):
             await self._run("smbcontrol", "smbd", "ping")
         except TemporaryError:
             return msg(
-                "share.samba_not_running", "Samba is not running on this node; run 'systemctl enable --now smbd'"
+                "share.samba_not_running",
+                "Samba is not running on this node; run 'systemctl enable --now smbd' ('smb' on Red Hat and SUSE)",
             )
         return ""
 

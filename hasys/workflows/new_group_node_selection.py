@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
-from hasys.model.errors import Refused
+from hasys.model.errors import HasysError, Refused
+from hasys.util import install_hints
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.module_node_commands import run_on_node
 from hasys.workflows.operations import run_operation
 
 if TYPE_CHECKING:
@@ -39,7 +41,8 @@ async def check_server_requirements(
 ) -> None:
     """Run each command of ``requirements`` on each server, with ``timeout`` in seconds.
 
-    ``requirements`` maps a command to the message with which :class:`Refused` is raised if the command fails.
+    ``requirements`` maps a command to the message with which :class:`Refused` is raised if the command fails. The
+    message can contain a placeholder for the server's installation command (:mod:`hasys.util.install_hints`).
     """
     for name in names:
         for command, message in requirements.items():
@@ -47,7 +50,7 @@ async def check_server_requirements(
             spec.timeout.FromSeconds(timeout)
             operation = await run_operation(cluster, spec, timeout + CHECK_TIMEOUT_SECONDS)
             if operation.status.run.exited and operation.status.run.exit_code:
-                raise Refused(concat(name, ": ", message))
+                raise Refused(concat(name, ": ", await _resolve_install_hints(cluster, name, message)))
             if operation.status.state == "Failed":
                 raise Refused(
                     msg(
@@ -57,6 +60,17 @@ async def check_server_requirements(
                         message=get_prose(operation.status, "message"),
                     )
                 )
+
+
+async def _resolve_install_hints(cluster: Client, node: str, message: str) -> str:
+    if not install_hints.has_placeholder(message):
+        return message
+    try:
+        probe = shlex.join(["sh", "-c", install_hints.PROBE_SCRIPT])
+        manager = (await run_on_node(cluster, node, probe, CHECK_TIMEOUT_SECONDS)).output.strip()
+    except HasysError:  # The failed requirement matters more than this error.
+        manager = install_hints.detect_package_manager()
+    return install_hints.resolve_placeholders(message, manager)
 
 
 async def select_replica_nodes(cluster: Client, local_node: str) -> list[str]:

@@ -10,10 +10,11 @@ import shlex
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import msg, transform_keeping_codes
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.modules import templates
 from hasys.modules.definition import is_condition_met
+from hasys.util.install_hints import placeholder
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_nodes import GroupObjects
 from hasys.workflows.module_preflight import supports_new_features
@@ -61,9 +62,9 @@ def plan_preparation(objects: GroupObjects) -> NodePreparation:
             name = resource.spec.cluster
             plan.checks[shlex.join(["test", "-e", f"/etc/postgresql/{name}/postgresql.conf"])] = msg(
                 "node_preparation.postgresql_missing",
-                "PostgreSQL cluster {name} does not exist; install postgresql-{version}",
+                "PostgreSQL cluster {name} does not exist; run '{command}'",
                 name=name,
-                version=name.partition("/")[0],
+                command=placeholder(f"postgresql-{name.partition('/')[0]}"),
             )
         elif isinstance(resource, pb.PostgreSQL):
             plan.checks[shlex.join(["test", "-e", f"{resource.spec.cluster}/postgresql.conf"])] = msg(
@@ -91,7 +92,9 @@ def _add_module_commands(plan: NodePreparation, module: pb.Module) -> None:
     # An older version of the module had fewer parameters, and its installation ran no command that needs the others.
     unanswered = {parameter.name for parameter in definition.parameters} - values.keys()
     for command, message in render_requirements(definition, values, plan.group, unanswered).items():
-        plan.checks[command] = templates.substitute_placeholders(message, values)
+        plan.checks[command] = transform_keeping_codes(
+            message, lambda text: templates.substitute_placeholders(text, values)
+        )
     for step in definition.prepare:
         if is_condition_met(step.when, values) and unanswered.isdisjoint(
             templates.parameters_used(definition, step.run)

@@ -30,6 +30,7 @@ from hasys.node import systemd
 from hasys.node.doctor import software_versions
 from hasys.node.member_machine_verification import describe_wrong_machine, filter_local_addresses
 from hasys.util.certificate_validity import days_left, is_clock_behind, read_validity, wrong_clock_message
+from hasys.util.install_hints import install_command
 
 GOOD, WARN, BAD = "ok", "look", "bad"
 
@@ -278,7 +279,11 @@ def check_nftables() -> Finding:
             BAD,
             "nftables",
             str(e),
-            msg("doctor.install_libnftables", "apt-get install libnftables1; in a container, grant CAP_NET_ADMIN"),
+            msg(
+                "doctor.install_libnftables",
+                "{command}; in a container, grant CAP_NET_ADMIN",
+                command=install_command("libnftables1"),
+            ),
         )
     except (NftError, OSError) as e:
         fix = msg(

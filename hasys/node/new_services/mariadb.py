@@ -13,6 +13,7 @@ from hasys.model.errors import Refused
 from hasys.node.new_services.setup_commands import run_command
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import replace_file
+from hasys.util.install_hints import install_command
 from hasys.workflows.new_services.mariadb import MARIADBD
 from hasys.workflows.volumes.remote_steps import VolumeInfo
 
@@ -48,7 +49,8 @@ def check_installed() -> None:
         raise Refused(
             msg(
                 "new_service.mariadb_not_installed",
-                "MariaDB is not installed on this machine; run 'apt install mariadb-server' on both servers",
+                "MariaDB 10.5 or later is not installed on this machine; run '{command}' on both servers",
+                command=install_command("mariadb-server"),
             )
         )
 

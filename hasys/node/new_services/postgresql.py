@@ -13,13 +13,12 @@ from hasys.model.errors import HasysError, Refused
 from hasys.node.new_services.empty_disk import create_and_mount_file_system
 from hasys.node.new_services.setup_commands import run_command
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql import distribution_unit, pre_adoption_checks
+from hasys.resources.postgresql import distribution_unit, pre_adoption_checks, program_directories
 from hasys.resources.postgresql import local_instance_discovery as clusters
 from hasys.resources.postgresql.settings import scram_verifier
 from hasys.util.files import replace_file
+from hasys.util.install_hints import install_command
 
-POSTGRES_LIB_DIR = Path("/usr/lib/postgresql")
-"""The directory in which Debian installs each version of PostgreSQL."""
 POSTGRES_CONFIG_DIR = Path("/etc/postgresql")
 _POSTGRESQL_CONF = """
 # Written by 'hasys new postgresql'.
@@ -33,17 +32,20 @@ host all all samenet scram-sha-256
 """
 
 
-def newest_postgres_bin() -> Path:
-    """Return the ``bin`` directory of the newest PostgreSQL that has ``initdb``. Raises :class:`Refused`."""
-    candidates = [p for p in POSTGRES_LIB_DIR.glob("*/bin") if (p / "initdb").exists() and p.parent.name.isdecimal()]
+def find_newest_postgres() -> tuple[int, Path]:
+    """Return the version and program directory of the newest PostgreSQL with ``initdb``. Raises :class:`Refused`."""
+    patterns = (pattern.format("[0-9]*").lstrip("/") for pattern in program_directories.BIN_DIR_PATTERNS)
+    directories = (path for pattern in patterns for path in Path("/").glob(pattern) if (path / "initdb").exists())
+    candidates = [(version, path) for path in directories if (version := program_directories.program_version(path))]
     if not candidates:
         raise Refused(
             msg(
                 "new_service.postgresql_not_installed",
-                "PostgreSQL is not installed on this machine; run 'apt install postgresql' on every server",
+                "PostgreSQL is not installed on this machine; run '{command}' on every server",
+                command=install_command("postgresql"),
             )
         )
-    return max(candidates, key=lambda p: int(p.parent.name))
+    return max(candidates, key=lambda candidate: candidate[0])
 
 
 def find_single_cluster() -> str:
@@ -58,7 +60,8 @@ def find_single_cluster() -> str:
             msg(
                 "new_service.no_postgresql_cluster",
                 "no PostgreSQL cluster was found on this machine; install and initialize PostgreSQL on every server "
-                "('apt install postgresql' on Debian), or name its data directory with --cluster",
+                "('{command}'), or name its data directory with --cluster",
+                command=install_command("postgresql"),
             )
         )
     if len(names) > 1:

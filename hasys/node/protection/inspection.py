@@ -41,7 +41,7 @@ _MACHINE_UNITS = (
     "serial-getty@*", "user@*", "ifup@*",
 )  # fmt: skip
 """The services that every node needs for itself."""
-_SHARED_USERS = frozenset(("root", "nobody", "daemon", "www-data"))
+_SHARED_USERS = frozenset(("root", "nobody", "daemon", "www-data", "apache", "wwwrun"))
 _NETWORK_FILE_SYSTEMS = ("nfs", "cifs", "smb", "ceph", "gfs2", "ocfs2", "lustre", "fuse.glusterfs", "fuse.sshfs")
 _TIME_UNITS = {"d": 86400, "h": 3600, "min": 60, "s": 1}
 

@@ -9,6 +9,7 @@ from typing import Protocol
 
 from hasys.node.protection.programs import query
 from hasys.util.files import read_or_empty
+from hasys.util.install_hints import APT, DNF, ZYPPER, detect_package_manager, format_command
 
 
 class PackageDatabase(Protocol):
@@ -33,13 +34,13 @@ class PackageDatabase(Protocol):
 
 
 def open_package_database() -> PackageDatabase:
-    return Dpkg() if shutil.which("dpkg-query") else Rpm()
+    return Dpkg() if (manager := detect_package_manager()) == APT and shutil.which("dpkg-query") else Rpm(manager)
 
 
 class Dpkg:
     """The package database of Debian and Ubuntu."""
 
-    install_command = "apt install"
+    install_command = format_command(APT)
 
     def owners(self, paths: Iterable[str]) -> set[str]:
         # A package may list /lib/x for the file that the kernel calls /usr/lib/x, and the reverse.
@@ -66,7 +67,8 @@ class Dpkg:
 class Rpm:
     """The package database of Red Hat and SUSE."""
 
-    install_command = "dnf install"
+    def __init__(self, manager: str = DNF) -> None:
+        self.install_command = format_command(ZYPPER if manager == ZYPPER else DNF)
 
     def owners(self, paths: Iterable[str]) -> set[str]:
         return set(self._query("%{NAME}", "--file", *sorted(paths)))

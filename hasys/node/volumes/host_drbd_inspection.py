@@ -20,6 +20,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume, major_version
 from hasys.model.drbd_volume_config import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 from hasys.model.errors import Refused
+from hasys.util.install_hints import DNF, install_command
 
 DRBD_CONFIG_DIR = Path("/etc/drbd.d")
 PROC_DRBD = Path("/proc/drbd")
@@ -86,33 +87,40 @@ def drbd_version() -> int:
 
     Raises :class:`Refused` with installation instructions if DRBD is missing.
     """
-    if not shutil.which("drbdadm") and shutil.which("dnf"):
+    if not shutil.which("drbdadm"):
         raise Refused(
             msg(
-                "volume_step.drbd_missing_rpm",
-                "DRBD is not installed: dnf install kmod-drbd9x drbd9x-utils (from elrepo.org)",
+                "volume_step.drbd_utils_missing",
+                "the DRBD tools are not installed: {command}",
+                command=_drbd_install_advice("drbd-utils"),
             )
         )
-    if not shutil.which("drbdadm"):
-        raise Refused(msg("volume_step.drbd_utils_missing", "the DRBD tools are not installed: apt install drbd-utils"))
     if not PROC_DRBD.exists() and run_unchecked("modprobe", "drbd")[0]:
         kernel = platform.release()
         if "ID=ubuntu" in Path("/etc/os-release").read_text():
             raise Refused(
                 msg(
                     "volume_step.module_missing_ubuntu",
-                    "kernel {kernel} has no DRBD module: apt install linux-modules-extra-{kernel}",
+                    "kernel {kernel} has no DRBD module: {command}",
                     kernel=kernel,
+                    command=install_command(f"linux-modules-extra-{kernel}"),
                 )
             )
         raise Refused(
             msg(
                 "volume_step.module_missing",
-                "kernel {kernel} has no DRBD module: apt install linux-image-amd64, then reboot",
+                "kernel {kernel} has no DRBD module: {command}, then reboot",
                 kernel=kernel,
+                command=_drbd_install_advice("linux-image-amd64"),
             )
         )
     return major_version(PROC_DRBD.read_text())
+
+
+def _drbd_install_advice(package: str) -> str:
+    """Return the installation command. Red Hat's own repositories have no DRBD."""
+    command = install_command(package)
+    return f"{command} (ELRepo)" if command.startswith(DNF) else command
 
 
 def minors_and_ports_in_use() -> tuple[list[int], list[int]]:

@@ -25,6 +25,7 @@ from hasys.node.config_discovery import load_local_config
 from hasys.node.volumes import data_import, provisioning, resize_remove
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import repair as volumes_repair
+from hasys.util.install_hints import install_command
 from hasys.util.quarantine import Origin, Quarantine
 
 Reply: TypeAlias = dict[str, Any]
@@ -40,9 +41,9 @@ def check(name: str, disk: str, size: int, fs: str) -> Reply:
         raise Refused(
             msg(
                 "volume_step.mkfs_missing",
-                "{command} is not installed: apt install {package}",
-                command=provisioning.MKFS_COMMANDS[fs][0],
-                package=package,
+                "{program} is not installed: {command}",
+                program=provisioning.MKFS_COMMANDS[fs][0],
+                command=install_command(package),
             )
         )
     version = volumes_host.drbd_version()

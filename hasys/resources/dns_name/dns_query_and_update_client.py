@@ -22,6 +22,7 @@ from hasys.model.errors import HasysError, Refused
 from hasys.model.log_format import escape_to_one_line
 from hasys.resources.system_commands import CommandRunner
 from hasys.util.files import check_private, memory_file
+from hasys.util.install_hints import install_command
 
 TIMEOUT_SECONDS = 5.0
 """The timeout for one request. A server that does not answer in time is tried again later."""
@@ -331,7 +332,8 @@ async def _run(argv: Sequence[str], environment: Mapping[str, str], input_text: 
         raise DnsError(
             msg(
                 "dns_name.tool_not_installed",
-                "{program} is not installed on this node; run 'apt install bind9-dnsutils'",
+                "{program} is not installed on this node; run '{command}'",
+                command=install_command("bind9-dnsutils"),
                 program=argv[0],
             )
         ) from None

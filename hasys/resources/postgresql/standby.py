@@ -95,7 +95,8 @@ async def check_compatible(context: ReplicaContext, peer: Peer, primary: Upstrea
             msg(
                 "postgresql.locale_missing",
                 "the databases on {node} use locale {locale}, which this node lacks, so clients could not "
-                "connect here; install it ('dpkg-reconfigure locales' on Debian)",
+                "connect here; install it ('dpkg-reconfigure locales' on Debian, a glibc-langpack package on Red Hat, "
+                "glibc-locale on SUSE)",
                 node=peer.name,
                 locale=missing,
             )

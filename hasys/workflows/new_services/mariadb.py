@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
+from hasys.util.install_hints import placeholder
 from hasys.workflows.new_group_node_selection import check_server_requirements
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.volumes.remote_steps import VolumeInfo, get_volume
@@ -49,7 +50,9 @@ async def check_volume_nodes(cluster: Client, name: str, group: str, get_uid: Ca
         volume.nodes,
         {
             f"test -x {MARIADBD}": msg(
-                "new_service.mariadb_missing", "MariaDB is not installed; run 'apt install mariadb-server'"
+                "new_service.mariadb_missing",
+                "MariaDB 10.5 or later is not installed; run '{command}'",
+                command=placeholder("mariadb-server"),
             ),
             f"sh -c 'test $(id -u mysql) = {mysql_uid}'": msg(
                 "new_service.mysql_uid_differs",

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
+from hasys.util.install_hints import placeholder
 from hasys.workflows.new_group_node_selection import check_server_requirements, format_nodes_with_priorities
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress
 
@@ -63,8 +64,8 @@ async def check_standbys(cluster: Client, nodes: Sequence[str], name: str, versi
     """
     install_hint = msg(
         "new_service.install_postgresql",
-        "run 'apt install postgresql-{version}' to get the same version as on {node}",
-        version=version,
+        "run '{command}' to get the same version as on {node}",
+        command=placeholder(f"postgresql-{version}"),
         node=nodes[0],
     )
     if name.startswith("/"):

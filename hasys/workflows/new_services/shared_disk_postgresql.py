@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg
+from hasys.util.install_hints import placeholder
 from hasys.workflows.new_group_node_selection import (
     check_server_requirements,
     eligible_nodes,
@@ -50,7 +51,7 @@ spec:
 """
 
 
-async def select_servers(cluster: Client, device: str, bin_dir: Path) -> Sequence[str]:
+async def select_servers(cluster: Client, device: str, version: int, bin_dir: Path) -> Sequence[str]:
     """Return the eligible nodes of the primary site, after checking that each has the disk and this PostgreSQL version.
 
     Raises :class:`Refused`.
@@ -64,8 +65,9 @@ async def select_servers(cluster: Client, device: str, bin_dir: Path) -> Sequenc
         {
             f"test -x {bin_dir}/postgres": msg(
                 "new_service.postgresql_missing",
-                "PostgreSQL {version} is not installed; run 'apt install postgresql'",
-                version=bin_dir.parent.name,
+                "PostgreSQL {version} is not installed; run '{command}'",
+                version=version,
+                command=placeholder(_package_of(version, bin_dir)),
             ),
             f"test -b {device}": msg(
                 "new_service.shared_disk_missing",
@@ -77,10 +79,17 @@ async def select_servers(cluster: Client, device: str, bin_dir: Path) -> Sequenc
     return names
 
 
-def render_manifest(file: Path, group: str, nodes: Sequence[str], device: str, address: str, bin_dir: Path) -> str:
+def _package_of(version: int, bin_dir: Path) -> str:
+    """Return the package for a program directory. Red Hat's own package has no version in its name or in its paths."""
+    return f"postgresql-{version}" if str(version) in str(bin_dir) else "postgresql"
+
+
+def render_manifest(
+    file: Path, group: str, nodes: Sequence[str], device: str, address: str, version: int, bin_dir: Path
+) -> str:
     """Return the manifest of the database's group."""
     return _MANIFEST.format(
-        version=bin_dir.parent.name, host=address.partition("/")[0], address=address, file=file,
+        version=version, host=address.partition("/")[0], address=address, file=file,
         group=group, device=device, point=mount_point_of(group), programs=bin_dir,
         nodes=format_nodes_with_priorities(nodes),
     )  # fmt: skip

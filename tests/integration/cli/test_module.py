@@ -84,7 +84,7 @@ def test_missing_package_is_found_before_the_remaining_prompts(
     monkeypatch.setattr("hasys.cli.commands.module.parameters.can_prompt", lambda: True)
     monkeypatch.setattr("hasys.cli.commands.module.parameters.prompt_value", prompt_value)
     result = hasys("module", "install", module)
-    assert ("apt install" in result.stderr, asked) == (True, prompts)
+    assert (has_message(result.stderr, "module_install.package_missing"), asked) == (True, prompts)
 
 
 def test_empty_answer_to_a_required_prompt_is_explained() -> None:

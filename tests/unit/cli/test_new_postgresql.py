@@ -25,7 +25,7 @@ POSTGRES_BIN_DIR = Path("/usr/lib/postgresql/15/bin")
 
 def test_shared_disk_manifest_is_valid_and_has_disk_address_and_database() -> None:
     text = shared_disk_postgresql.render_manifest(
-        Path("db.yaml"), "db", ["n1", "n2"], "/dev/sdb", "192.0.2.120/24", POSTGRES_BIN_DIR
+        Path("db.yaml"), "db", ["n1", "n2"], "/dev/sdb", "192.0.2.120/24", 15, POSTGRES_BIN_DIR
     )
     objects = load([("db.yaml", text)]).objects
     assert [fault for obj in objects for fault in check_object(obj)] == []
@@ -75,7 +75,7 @@ async def test_server_without_postgresql_is_reported_before_anything_is_written(
     cluster.put(pb.Node(metadata=pb.Metadata(name="n1")), pb.Node(metadata=pb.Metadata(name="n2")))
     cluster.changes = [operation_ends("Failed", "exit status 1")]
     with pytest.raises(Refused, match="n1"):
-        await shared_disk_postgresql.select_servers(cluster, "/dev/sdb", POSTGRES_BIN_DIR)
+        await shared_disk_postgresql.select_servers(cluster, "/dev/sdb", 15, POSTGRES_BIN_DIR)
     assert cluster.operations[0].node == "n1"
 
 

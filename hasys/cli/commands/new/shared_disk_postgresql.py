@@ -10,7 +10,7 @@ from hasys.model.coded_messages import msg
 from hasys.node.new_services.empty_disk import check_disk_empty_and_unused
 from hasys.node.new_services.postgresql import (
     create_database_on_empty_disk,
-    newest_postgres_bin,
+    find_newest_postgres,
     save_password_to_pgpass,
 )
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
@@ -20,17 +20,19 @@ from hasys.workflows.per_site_virtual_ips import VirtualAddress
 
 def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, will_apply: bool = False) -> None:
     """Check the disk and the servers, create the database, and write the manifest. Raises :class:`Refused`."""
-    bin_dir = newest_postgres_bin()
+    version, bin_dir = find_newest_postgres()
     device = check_disk_empty_and_unused(disk)
-    nodes = run_with_client(lambda cluster: select_servers(cluster, device, bin_dir))
+    nodes = run_with_client(lambda cluster: select_servers(cluster, device, version, bin_dir))
     password = create_database_on_empty_disk(device, bin_dir, str(virtual_ip.ip), mount_point_of(group))
-    create_and_sync_file(file, render_manifest(file, group, nodes, device, f"{virtual_ip}", bin_dir), PUBLIC_MODE)
+    create_and_sync_file(
+        file, render_manifest(file, group, nodes, device, f"{virtual_ip}", version, bin_dir), PUBLIC_MODE
+    )
     echo(
         msg(
             "cli_new.shared_disk_summary",
             "{device}: PostgreSQL {version} with an empty database; {file}: group {group}, which runs it",
             device=device,
-            version=bin_dir.parent.name,
+            version=version,
             file=file,
             group=group,
         )

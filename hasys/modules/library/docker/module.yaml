@@ -16,7 +16,7 @@ parameters:
     title: {en: Directory for the container's volumes, ko: 볼륨이 있는 디렉터리}
 needs:
   - test: [sh, -c, command -v docker]
-    else: "Docker is not installed: apt install docker.io"
+    install: [docker.io]
   - test: [sh, -c, 'case "$0" in *-*) exit 1 ;; esac', <container>]
     else: "use a name without '-': systemd would create nested slices, and fencing would not find the container"
   - test: [docker, container, inspect, <container>]

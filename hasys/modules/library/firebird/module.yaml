@@ -30,7 +30,7 @@ parameters:
     title: {en: Configuration directory, ko: 설정 디렉터리}
 needs:
   - test: [systemctl, cat, <unit>]
-    else: "there is no such service: apt install firebird3.0-server"
+    install: [firebird3.0-server]
 listens:
   - port: <port>
     addresses: [sh, -c, 'file="$0/${1##*/}/firebird.conf"; sed -n "s/^RemoteBindAddress *= *\([^ #]*\).*/\1/p" "$file" | tail -n 1; echo "$file"', /etc/firebird, <folder>]

@@ -13,6 +13,6 @@ parameters:
     title: {en: "Configuration file to synchronize across all servers", ko: 모든 노드에 동기화할 설정 파일}
 needs:
   - test: [systemctl, cat, haproxy.service]
-    else: "apt install haproxy"
+    install: [haproxy]
 prepare:
   - run: [systemctl, disable, --now, haproxy.service]

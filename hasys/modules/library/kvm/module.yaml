@@ -26,7 +26,7 @@ needs:
   - test: [sh, -c, 'echo "$0" | grep -qE "^[[:alnum:]]+([.-][[:alnum:]]+)*$" && test ${#0} -le 50', <domain>]
     else: "libvirt omits characters other than letters, digits, '-' and '.' from the cgroup name, so fencing would not find the guest; rename it with virsh domrename"
   - test: [virsh, version]
-    else: "apt install libvirt-daemon-system qemu-system-x86"
+    install: [libvirt-daemon-system, qemu-system-x86]
 prepare:
   - run: [sh, -c, 'virsh autostart --disable "$0" || true', <domain>]
     undo-if: [sh, -c, 'virsh list --all --autostart --name | grep -qxF -- "$0"', <domain>]

@@ -35,7 +35,7 @@ parameters:
     title: {en: Configuration directory of Dovecot, ko: Dovecot의 설정 디렉터리}
 needs:
   - test: [systemctl, cat, postfix.service, dovecot.service]
-    else: "apt install postfix dovecot-imapd dovecot-lmtpd"
+    install: [postfix, dovecot-imapd, dovecot-lmtpd]
 listens:
   - port: 25
     addresses: [sh, -c, 'postconf -hx inet_interfaces | tr -s ", " "\n" | sed "s/^loopback-only$/localhost/; s/^all$/*/"; echo "$(postconf -h config_directory)/main.cf"']

@@ -37,7 +37,7 @@ parameters:
     title: {en: Configuration directory, ko: 설정 디렉터리}
 needs:
   - test: [sh, -c, "command -v mariadbd || command -v mysqld || test -x /usr/sbin/mysqld"]
-    else: "no MariaDB or MySQL is installed: apt install mariadb-server"
+    install: [mariadb-server]
 listens:
   - port: <port>
     addresses: [sh, -c, <file:listen-addresses.sh>, addresses, <unit>, bind]

@@ -18,10 +18,10 @@ parameters:
     title: {en: "Allowed client network, for example 192.0.2.0/24", ko: "허용할 클라이언트 네트워크, 예: 192.0.2.0/24"}
 needs:
   - test: [sh, -c, "command -v ganesha.nfsd && find /usr/lib* -path '*/ganesha/libfsalvfs.so' | grep -q ."]
-    else: "apt install nfs-ganesha nfs-ganesha-vfs"
+    install: [nfs-ganesha, nfs-ganesha-vfs]
     when: {data: directory}
   - test: [sh, -c, "command -v rpc.nfsd nfsdcld"]
-    else: "there is no NFS server: apt install nfs-kernel-server"
+    install: [nfs-kernel-server]
     when: {data: "volume,disk"}
 prepare:
   # Free the port for the NFS server that hasys starts.

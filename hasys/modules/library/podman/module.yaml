@@ -14,7 +14,7 @@ parameters:
     title: {en: Directory for the container's volumes, ko: 볼륨이 있는 디렉터리}
 needs:
   - test: [sh, -c, command -v podman]
-    else: "Podman is not installed: apt install podman"
+    install: [podman]
   - test: [podman, container, inspect, <container>]
     else: "there is no container of that name: podman create --cgroups=disabled --name NAME ..."
   - test: [sh, -c, 'test "$(podman container inspect -f "{{.HostConfig.Cgroups}}" "$0")" = disabled', <container>]

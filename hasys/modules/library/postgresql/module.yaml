@@ -70,7 +70,7 @@ needs:
         for file in /etc/postgresql/*/*/postgresql.conf /usr/bin/postgres /usr/pgsql-*/bin /usr/lib/postgresql[0-9]*/bin \
           /usr/local/pgsql/bin /usr/local/bin/postgres /usr/local/lib/hasys/postgresql-*; do [ ! -e "$file" ] || exit 0; done
         grep -rqsE '^ExecStart=[^ ]*/(postgres|postmaster|pg_ctl)( |$)' /etc/systemd/system /usr/lib/systemd/system
-    else: "no PostgreSQL is installed: apt install postgresql"
+    install: [postgresql]
   - test: [sh, -c, 'case $0 in /*) ;; *) test -e "/etc/postgresql/$0/postgresql.conf" ;; esac', <cluster>]
     else: "there is no PostgreSQL <cluster>: install the version that the other server has"
   - test: [sh, -c, 'case $0 in /*) test -e "$0/postgresql.conf" ;; esac', <cluster>]

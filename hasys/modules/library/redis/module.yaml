@@ -34,7 +34,7 @@ parameters:
     title: {en: Configuration directory, ko: 설정 디렉터리}
 needs:
   - test: [systemctl, cat, <unit>]
-    else: "there is no such service: apt install redis-server"
+    install: [redis-server]
 listens:
   - port: <port>
     addresses: [sh, -c, <file:listen-addresses.sh>, addresses, <unit>, bind]

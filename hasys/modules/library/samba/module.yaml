@@ -15,7 +15,7 @@ parameters:
     title: {en: "Allowed client network, for example 192.0.2.0/24", ko: "허용할 클라이언트 네트워크, 예: 192.0.2.0/24"}
 needs:
   - test: [systemctl, cat, smbd.service]
-    else: "apt install samba"
+    install: [samba]
 listens:
   - {port: 445, setting: bind interfaces only = no}
 prepare:

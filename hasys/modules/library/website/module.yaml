@@ -33,7 +33,7 @@ parameters:
     title: {en: Configuration directory, ko: 설정 디렉터리}
 needs:
   - test: [systemctl, cat, <unit>]
-    else: "there is no such service: apt install nginx"
+    install: [nginx]
 listens:
   - {port: <port>, setting: listen <port>}
 prepare:
