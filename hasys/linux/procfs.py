@@ -54,3 +54,9 @@ def boot_id() -> str:
 def has_capability(number: int) -> bool:
     """Return whether this process has the capability with this number (see capabilities(7))."""
     return bool(int(read_value("/proc/self/status").partition("CapEff:")[2].split()[0], 16) >> number & 1)
+
+
+def mount_id(descriptor: int) -> int:
+    """Return the ID in the mount table of the mount in which a file was opened. Raises ``OSError``."""
+    with open(f"/proc/self/fdinfo/{descriptor}", "rb", buffering=0) as file:
+        return int(file.read(256).partition(b"mnt_id:")[2].split()[0])

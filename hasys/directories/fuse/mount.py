@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.directories.fuse.protocol import MAX_IO_BYTES
+from hasys.linux import procfs
 from hasys.model import mount_table as model_mount_table
 from hasys.model.coded_messages import msg
 
@@ -84,8 +85,7 @@ def _force_unmount_if_owned(path: str, flags: int) -> None:
     except FileNotFoundError:
         return
     try:
-        fdinfo = Path(f"/proc/self/fdinfo/{top}").read_text("ascii")
-        mount_id = int(fdinfo.partition("mnt_id:")[2].split()[0])
+        mount_id = procfs.mount_id(top)
         if any(entry.id == mount_id and entry.type == _FS_TYPE for entry in mount_table()):
             call_libc("umount2", f"/proc/self/fd/{top}".encode(), _FORCE | flags)
     except OSError as e:

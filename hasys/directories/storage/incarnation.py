@@ -8,18 +8,19 @@ from __future__ import annotations
 
 import ctypes
 import os
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from struct import Struct
 
+from hasys.linux import procfs
 from hasys.linux.procfs import boot_id
 from hasys.util import dataclass_json
 from hasys.util.files import replace_file
 
 _EMPTY_PATH = 0x1000
-_STATX_MNT_ID, _STATX_MNT_ID_UNIQUE = 0x1000, 0x4000
-"""Request a mount ID that a later mount may reuse, or (since Linux 6.8) one that is never reused."""
+_STATX_MNT_ID_UNIQUE = 0x4000
+"""Requests a mount ID that is never reused (since Linux 6.8)."""
 _MASK, _NUMBER = Struct("=I"), Struct("=Q")
 _MNT_ID_OFFSET = 144
 """The offset of ``stx_mnt_id`` in ``struct statx``."""
@@ -71,6 +72,14 @@ class IncarnationTracker:
             replace_file(self._file, dataclass_json.encode(state))
         return state.name
 
+    def end_if_known(self, directories: Collection[str]) -> None:
+        """End the incarnation if it includes one of these directories, whose disks may have been mounted again.
+
+        Raises ``OSError``.
+        """
+        if self._read_state().mounts.keys() & directories:
+            self.end()
+
     def end(self) -> None:
         """End the incarnation, because data was or may have been lost.
 
@@ -88,8 +97,8 @@ class IncarnationTracker:
 
 def mount_id(directory: int) -> int:
     """Return the ID of the mount in which a directory was opened."""
-    number: int = _NUMBER.unpack_from(_statx(directory, b"", _STATX_MNT_ID | _STATX_MNT_ID_UNIQUE), _MNT_ID_OFFSET)[0]
-    return number
+    unique = _unique_mount_ids(directory)
+    return unique[0] if unique else procfs.mount_id(directory)
 
 
 def parent_mount_id(directory: int, fallback: int) -> int:
@@ -97,14 +106,26 @@ def parent_mount_id(directory: int, fallback: int) -> int:
 
     ``fallback`` is that ID from the mount table. It is used on kernels that have no unique mount IDs.
     """
-    request, buffer = (
-        _MNT_ID_REQUEST.pack(_MNT_ID_REQUEST.size, 0, mount_id(directory), _STATMOUNT_BASIC),
-        ctypes.create_string_buffer(1024),
-    )
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.syscall(_STATMOUNT, request, buffer, ctypes.c_size_t(len(buffer)), 0) < 0:
-        return fallback
-    return int(_NUMBER.unpack_from(buffer, _PARENT_ID_OFFSET)[0])
+    unique = _unique_mount_ids(directory)
+    return unique[1] if unique else fallback
+
+
+def is_unique(mount: int) -> bool:
+    """Return whether no later mount can get this ID. The kernel keeps unique IDs apart from the reusable 31 bits."""
+    return mount >= 1 << 31
+
+
+def _unique_mount_ids(directory: int) -> tuple[int, int] | None:
+    """Return the unique IDs of a directory's mount and of its parent, or None unless the kernel provides both."""
+    status = _statx(directory, b"", _STATX_MNT_ID_UNIQUE)
+    if not _MASK.unpack_from(status)[0] & _STATX_MNT_ID_UNIQUE:
+        return None
+    own = _NUMBER.unpack_from(status, _MNT_ID_OFFSET)[0]
+    request = _MNT_ID_REQUEST.pack(_MNT_ID_REQUEST.size, 0, own, _STATMOUNT_BASIC)
+    buffer = ctypes.create_string_buffer(1024)
+    if ctypes.CDLL(None).syscall(_STATMOUNT, request, buffer, ctypes.c_size_t(len(buffer)), 0) < 0:
+        return None
+    return own, _NUMBER.unpack_from(buffer, _PARENT_ID_OFFSET)[0]
 
 
 def birth_time(directory: int, name: str) -> int:

@@ -21,7 +21,7 @@ from hasys.directories.protocol.environment_interfaces import LocalReplica
 from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
 from hasys.directories.storage.file_access_by_id import DiskStore
-from hasys.directories.storage.incarnation import IncarnationTracker, birth_time
+from hasys.directories.storage.incarnation import IncarnationTracker, birth_time, is_unique
 from hasys.directories.storage.metadata_file import METADATA_DIR, MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.offline_change_scan import Finding
@@ -141,6 +141,15 @@ class OpenReplica:
                     standby_read_only_mount.open_underlying_directory(entry.path)
                 )
                 undo.callback(os.close, self._roots[entry.name])
+            # A disk that is mounted again usually gets the same reusable ID. Only the view proves that it has stayed.
+            self.incarnation.end_if_known(
+                [
+                    entry.name
+                    for entry in directories
+                    if not is_unique(self._mount_ids[entry.name])
+                    and not standby_read_only_mount.is_write_protected(entry.path)
+                ]
+            )
             if marker is not None and not os.path.exists(f"{self._metadata_path}/{METADATA_DIR}/notes"):
                 self._migrate_metadata(marker.path or self._metadata_path, self._roots[directories[0].name])
             last_record = _last_metadata_write_ns(f"{self._metadata_path}/{METADATA_DIR}")
