@@ -6,17 +6,22 @@ import ctypes
 import errno
 import fcntl
 import os
+import platform
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from struct import Struct
 
+from hasys.linux.procfs import mount_id
 from hasys.model.coded_messages import msg
 
 _OPENAT2 = 437
 """The system call number, which is the same on every architecture."""
 _RESOLVE_FLAGS = 0x01 | 0x02 | 0x04 | 0x08
 """RESOLVE_NO_XDEV, RESOLVE_NO_MAGICLINKS, RESOLVE_NO_SYMLINKS and RESOLVE_BENEATH."""
+_GETDENTS64 = {"x86_64": 217, "ppc64le": 202, "s390x": 220}.get(platform.machine(), 61)
+"""The system call number, for glibc before 2.30. ARM64 and all later architectures use 61."""
 NOREPLACE, EXCHANGE = 1, 2
 _UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
 _PR_SET_SECUREBITS, _NO_SETUID_FIXUP = 28, 1 << 2
@@ -66,13 +71,21 @@ _syncfs = _libc["syncfs"]
 _syncfs.argtypes = (_int,)
 _utimensat = _libc["utimensat"]
 _utimensat.argtypes = (_int, _bytes, ctypes.POINTER(_Timespec), _int)
-_getdents = _libc["getdents64"]
-_getdents.argtypes = (_int, ctypes.c_void_p, ctypes.c_size_t)
-_getdents.restype = ctypes.c_ssize_t
 _setfsuid, _setfsgid, _prctl = _libc_with_gil["setfsuid"], _libc_with_gil["setfsgid"], _libc_with_gil["prctl"]
 _setfsuid.argtypes = _setfsgid.argtypes = (ctypes.c_uint,)
 _prctl.argtypes = (_int, *[ctypes.c_ulong] * 4)
 
+
+def _find_getdents() -> Callable[[int, ctypes.Array[ctypes.c_char], int], int]:
+    has_wrapper = hasattr(_libc, "getdents64")
+    function = _libc["getdents64" if has_wrapper else "syscall"]
+    function.argtypes = (*(() if has_wrapper else (_long,)), _int, ctypes.c_void_p, ctypes.c_size_t)
+    function.restype = ctypes.c_ssize_t
+    return function if has_wrapper else partial(function, _GETDENTS64)
+
+
+_getdents = _find_getdents()
+_HAS_OPENAT2 = _openat2(_OPENAT2, -1, b"", None, 0) < 0 and ctypes.get_errno() == errno.EINVAL
 _open_how_cache: dict[int, _OpenHow] = {}
 _dirent_buffer = ctypes.create_string_buffer(1 << 16)
 
@@ -83,6 +96,8 @@ def _oserror_from_errno() -> OSError:
 
 def open_beneath(directory: int, name: bytes, flags: int) -> int:
     """Open a path below a directory, without following symbolic links or crossing into another file system."""
+    if not _HAS_OPENAT2:
+        return _open_by_components(directory, name, flags)
     how = _open_how_cache.get(flags)
     if how is None:
         how = _open_how_cache[flags] = _OpenHow(flags | os.O_CLOEXEC | os.O_NOFOLLOW, 0, _RESOLVE_FLAGS)
@@ -90,6 +105,22 @@ def open_beneath(directory: int, name: bytes, flags: int) -> int:
     if fd < 0:
         raise _oserror_from_errno()
     return fd
+
+
+def _open_by_components(directory: int, path: bytes, flags: int) -> int:
+    """Do the work of :func:`open_beneath` without openat2(2). Any ``..`` in the path is refused."""
+    name, separator, rest = path.partition(b"/")
+    if name == b".." or (separator and not name):
+        raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+    step_flags = os.O_PATH | os.O_DIRECTORY if separator else flags
+    fd = os.open(name, step_flags | os.O_CLOEXEC | os.O_NOFOLLOW, dir_fd=directory)
+    try:
+        # Device numbers would not reveal a bind mount, and they differ between the subvolumes of one Btrfs mount.
+        if mount_id(fd) != mount_id(directory):
+            raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+        return _open_by_components(fd, rest or b".", flags) if separator else os.dup(fd)
+    finally:
+        os.close(fd)
 
 
 def rename(directory: int, name: bytes, new_directory: int, new_name: bytes, flags: int) -> None:

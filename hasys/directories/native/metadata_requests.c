@@ -14,6 +14,7 @@
 #include <stddef.h>
 #include <string.h>
 #include <sys/fsuid.h>
+#include <sys/syscall.h>
 #include <sys/xattr.h>
 #include <unistd.h>
 
@@ -238,7 +239,7 @@ static int read_directory(Requests *self, const struct fuse_in_header *header, c
     long long fd = get_int_attr(node, s_file);
     ssize_t count;
     Py_BEGIN_ALLOW_THREADS
-    count = lseek((int)fd, (off_t)in->offset, SEEK_SET) < 0 ? -1 : getdents64((int)fd, entries, limit);
+    count = lseek((int)fd, (off_t)in->offset, SEEK_SET) < 0 ? -1 : syscall(SYS_getdents64, (int)fd, entries, limit);
     Py_END_ALLOW_THREADS
     for (ssize_t offset = 0; offset < count;) {
         const struct dirent64 *entry = (const struct dirent64 *)(entries + offset);
