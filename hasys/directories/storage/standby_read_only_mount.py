@@ -2,7 +2,7 @@
 
 The read-only view stays mounted for as long as this node has a replica, even underneath the FUSE mount that the
 application uses. No program can therefore write to the replica itself when a worker dies. The next worker opens the
-directory past the view, which needs Linux 5.12. While dpkg runs, a scratch layer covers the view
+directory past the view. While dpkg runs, a scratch layer covers the view
 (:mod:`hasys.directories.storage.scratch_layers`).
 """
 
@@ -12,27 +12,22 @@ import ctypes
 import errno
 import os
 import stat
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
-from struct import pack
+from collections.abc import Iterable
+from contextlib import suppress
 
 from hasys.directories.fuse import mount as fuse
-from hasys.directories.storage import incarnation
+from hasys.directories.storage import bind_mounts, incarnation
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.mount_table import Mount
 from hasys.model.protected_paths import check_replicable_path, is_within
 
-_READONLY, _NOSUID, _NODEV, _NOEXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
+_READONLY, _NOSUID, _NODEV, _NOEXEC = 1, 2, 4, 8
 _DETACH, _NOFOLLOW = 2, 8
-_INHERITED_FLAGS = {os.ST_NOSUID: _NOSUID, os.ST_NODEV: _NODEV, os.ST_NOEXEC: _NOEXEC}
 _SOURCE = "hasys"
 SCRATCH_SOURCE = "hasys:scratch"
 """The source of the overlay mount of a scratch layer."""
-_OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
-"""The system call numbers, which are the same on every architecture."""
-_AT_FDCWD, _EMPTY_PATH, _CLONE, _FROM_DESCRIPTOR = -100, 0x1000, 1, 4
 
 
 def mount_view(path: str, hidden: bool) -> None:
@@ -46,9 +41,7 @@ def mount_view(path: str, hidden: bool) -> None:
         return
     detach_scratch_layer(path)
     if _find_hasys_mount(path) is None:
-        # Other mount namespaces receive a new mount but no remount, so it must be read-only before it is attached.
-        with _detached_bind_mount(path, readonly=True) as tree:
-            fuse.call_libc("syscall", _MOVE_MOUNT, tree, b"", _AT_FDCWD, os.fsencode(path), _FROM_DESCRIPTOR)
+        bind_mounts.attach_read_only(path)
     if hidden:
         _mount(_SOURCE, path, "tmpfs", _READONLY | _NOSUID | _NODEV | _NOEXEC, "size=4k,mode=755")
 
@@ -95,13 +88,8 @@ def restore_view(path: str, hidden: bool) -> None:
     detach_scratch_layer(path)
     if _find_hasys_mount(path, include_writable=True) is not None:
         with suppress(OSError):  # files are open for writing
-            _remount_readonly(path)
+            bind_mounts.remount(path, readonly=True)
     mount_view(path, hidden)
-
-
-def _remount_readonly(path: str) -> None:
-    inherited = sum(flag for statvfs_flag, flag in _INHERITED_FLAGS.items() if os.statvfs(path).f_flag & statvfs_flag)
-    _mount("", path, "", _BIND | _REMOUNT | _READONLY | inherited, "")
 
 
 def open_underlying_directory(path: str) -> tuple[int, int]:
@@ -117,25 +105,14 @@ def open_underlying_directory(path: str) -> tuple[int, int]:
     if view is None:
         return visible, incarnation.mount_id(visible)
     try:
-        with _detached_bind_mount(path, readonly=False) as tree:
-            if has_scratch_layer(path):  # dpkg has started meanwhile, so the tree may be the layer.
-                raise OSError(errno.EBUSY, os.strerror(errno.EBUSY))
-            return os.open(".", flags, dir_fd=tree), incarnation.parent_mount_id(visible, view.parent)
+        parent = incarnation.parent_mount_id(visible, view.parent)
     finally:
         os.close(visible)
-
-
-@contextmanager
-def _detached_bind_mount(path: str, *, readonly: bool) -> Iterator[int]:
-    """Yield the descriptor of a bind mount of the path that is not attached anywhere."""
-    tree = fuse.call_libc("syscall", _OPEN_TREE, _AT_FDCWD, os.fsencode(path), _CLONE | os.O_CLOEXEC)
-    try:
-        to_set, to_clear = (_READONLY, 0) if readonly else (0, _READONLY)
-        attributes = pack("=4Q", to_set, to_clear, 0, 0)  # struct mount_attr
-        fuse.call_libc("syscall", _MOUNT_SETATTR, tree, b"", _EMPTY_PATH, attributes, ctypes.c_size_t(len(attributes)))
-        yield tree
-    finally:
-        os.close(tree)
+    directory = bind_mounts.open_writable(path)
+    if has_scratch_layer(path):  # dpkg has started meanwhile, so the directory may be the layer.
+        os.close(directory)
+        raise OSError(errno.EBUSY, os.strerror(errno.EBUSY))
+    return directory, parent
 
 
 def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> None:
