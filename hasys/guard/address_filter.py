@@ -13,12 +13,14 @@ of them is one transaction, which the kernel rejects as a whole in two cases:
 from __future__ import annotations
 
 import functools
+import os
 import struct
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 
-from hasys.guard import address_filter_ruleset, restored_ruleset_detection
-from hasys.guard.address_filter_ruleset import Permission, permitted_set_name
+from hasys.guard import address_filter_ruleset, output_filter, restored_ruleset_detection
+from hasys.guard.address_filter_ruleset import Permission, filtered_set_name, permitted_set_name
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
 from hasys.guard.virtual_mac import VirtualMac
@@ -38,6 +40,8 @@ MAX_ATTEMPTS = 5
 """The number of consecutive expired fuses after which the lease counts as expired."""
 MIN_TIMEOUT_SECONDS = 0.01
 """A lease with less time left than this is not refreshed and counts as expired."""
+EGRESS_HOOK_VARIABLE = "HASYS_EGRESS_HOOK"
+"""The environment variable that, with the value ``off``, selects the filter for kernels without the egress hook."""
 
 
 TransactionBuilder = Callable[[Mapping[str, int]], list[ElementOperation]]
@@ -69,13 +73,41 @@ class FilterStats:
     longest_exposure: float = 0.0
 
 
-def check_kernel_support(nft: Nft, table: str) -> None:
-    """Create the rules in a table of this name and delete it again.
+def check_kernel_support(nft: Nft, table: str) -> bool:
+    """Create the rules in tables of this name, delete them again, and return whether the egress hook can be used.
 
-    Raise ``NftError`` if the kernel lacks a feature.
+    Raise ``NftError`` if the kernel or libnftables cannot filter addresses in either way.
     """
-    script = address_filter_ruleset.interface_chain_commands(table, "lo", carries_addresses=False)
-    nft.run(f"{address_filter_ruleset.base_commands(table)}\n{script}\ndelete table netdev {table}")
+    if os.environ.get(EGRESS_HOOK_VARIABLE) != "off":
+        with suppress(NftError):
+            nft.run("\n".join((*_rule_commands(table, (), ("lo",), (), (), True), f"delete table netdev {table}")))
+            return True
+    deletions = (f"delete table {name}" for name in (f"netdev {table}", *output_filter.qualified_names(table)))
+    nft.run("\n".join((*_rule_commands(table, ("lo",), (), (), (), False), *deletions)))
+    return False
+
+
+def _rule_commands(
+    table: str,
+    address_interfaces: Collection[str],
+    other_interfaces: Collection[str],
+    addresses: Collection[str],
+    macs: Collection[VirtualMac],
+    has_egress_hook: bool,
+) -> Iterator[str]:
+    """Yield the commands that create the filter, or replace its rules and add to its filtered addresses."""
+    yield address_filter_ruleset.base_commands(table, has_egress_hook)
+    for interface in (*sorted(address_interfaces), *sorted(other_interfaces)):
+        yield address_filter_ruleset.interface_chain_commands(
+            table,
+            interface,
+            carries_addresses=interface in address_interfaces,
+            macs=macs,
+            has_egress_hook=has_egress_hook,
+        )
+    yield from address_filter_ruleset.filter_address_commands(table, sorted(addresses), has_egress_hook)
+    if not has_egress_hook:
+        yield from output_filter.commands(table, address_interfaces, sorted(addresses))
 
 
 class AddressFilter:
@@ -86,6 +118,9 @@ class AddressFilter:
 
     found_restored = False
     """Whether :meth:`adopt` found a table from a saved ruleset. The first :meth:`install` replaces such a table."""
+
+    has_egress_hook = True
+    """Whether outgoing frames are filtered at the netdev egress hook. :meth:`probe` finds out."""
 
     virtual_macs: frozenset[VirtualMac] = frozenset()
     """The virtual MAC addresses for which :meth:`install` creates rules."""
@@ -118,12 +153,18 @@ class AddressFilter:
 
         Call this before :meth:`install`. Return the time until which the kernel still carries the lease of each group;
         a group that is missing from the result has no lease. A table that was restored from a saved ruleset counts as
-        missing.
+        missing, and so does one that needs the egress hook if that cannot be used any more.
         """
         try:
-            self.found_restored = restored_ruleset_detection.is_restored(self._list_table_structure())
+            listing = self._list_table_structure()
+            needs_egress_hook = address_filter_ruleset.is_made_for_egress_hook(listing)
+            self.found_restored = restored_ruleset_detection.is_restored(listing) or (
+                needs_egress_hook and not self.has_egress_hook
+            )
             if self.found_restored:
                 return {}
+            # After an upgrade of libnftables the hook may be usable, but replacing the sets would end the leases.
+            self.has_egress_hook = needs_egress_hook
             held_marks = address_filter_ruleset.parse_element_expiries(self._list_set("held"))
             self.filtered = frozenset((*self._read_set("gated4"), *self._read_set("gated6")))
             live = {
@@ -155,8 +196,12 @@ class AddressFilter:
             raise
 
     def probe(self) -> None:
-        """Check that the kernel supports the filter by trying the rules in a separate table. May raise ``NftError``."""
-        check_kernel_support(self._nft, f"{self.table}_probe")
+        """Select the rules that this machine supports by trying them in a separate table. May raise ``NftError``."""
+        self.has_egress_hook = check_kernel_support(self._nft, f"{self.table}_probe")
+
+    @property
+    def _qualified_tables(self) -> tuple[str, ...]:
+        return f"netdev {self.table}", *(() if self.has_egress_hook else output_filter.qualified_names(self.table))
 
     def install(
         self,
@@ -178,28 +223,15 @@ class AddressFilter:
             frozenset(addresses),
         )
         recreate = recreate or (self.found_restored and not self.is_installed)
-        script = [f"add table netdev {self.table}\ndelete table netdev {self.table}"] if recreate else []
-        script.append(address_filter_ruleset.base_commands(self.table))
-        script += [
-            address_filter_ruleset.interface_chain_commands(
-                self.table, i, carries_addresses=True, macs=self.virtual_macs
-            )
-            for i in sorted(address_interfaces)
-        ]
-        script += [
-            address_filter_ruleset.interface_chain_commands(
-                self.table, i, carries_addresses=False, macs=self.virtual_macs
-            )
-            for i in sorted(other_interfaces)
-        ]
-        script += address_filter_ruleset.filter_address_commands(self.table, sorted(desired))
+        script = [f"add table {name}\ndelete table {name}" for name in self._qualified_tables if recreate]
+        script += _rule_commands(
+            self.table, address_interfaces, other_interfaces, desired, self.virtual_macs, self.has_egress_hook
+        )
         self._run("\n".join(script))
         self._installed_at = self._clock()
         dropped = frozenset[str]() if recreate else self.filtered - desired
         obsolete = [
-            (a, s)
-            for a in dropped
-            for s in (*(permitted_set_name(p, a) for p in Permission), address_filter_ruleset.filtered_set_name(a))
+            (a, s) for a in dropped for s in (*(permitted_set_name(p, a) for p in Permission), filtered_set_name(a))
         ]
         self._run_element_operations(
             [
@@ -220,7 +252,7 @@ class AddressFilter:
     def is_intact(self) -> bool:
         """Return whether the table, rules and filtered addresses are as installed, and no other address is live."""
         try:
-            if self._list_table_structure() != self._installed_listing or restored_ruleset_detection.is_restored(
+            if self._list_all_tables() != self._installed_listing or restored_ruleset_detection.is_restored(
                 self._installed_listing
             ):
                 return False
@@ -228,7 +260,11 @@ class AddressFilter:
                 *address_filter_ruleset.parse_element_expiries(self._list_set("gated4")),
                 *address_filter_ruleset.parse_element_expiries(self._list_set("gated6")),
             }
-            return filtered == self.filtered and not self._permits_unheld_address()
+            return (
+                filtered == self.filtered
+                and not self._permits_unheld_address()
+                and self._copies_filter_same_addresses()
+            )
         except (NftError, OSError):
             return False
 
@@ -239,8 +275,22 @@ class AddressFilter:
             for g, live in self.held.items()
             for a in live
         }
-        sets = (f"{permission}{version}" for permission in Permission for version in (4, 6))
-        return any((name, key) not in own for name in sets for key in self._elements.read_set_keys(name))
+        sets = [f"{permission}{version}" for permission in Permission for version in (4, 6)]
+        return any((name, key) not in own for name in sets for key in self._elements.read_set_keys(name)) or any(
+            (name, key) not in own for name in sets for keys in self._read_copies(name) for key in keys
+        )
+
+    def _read_copies(self, set_name: str) -> list[set[bytes]]:
+        """Return the keys in each copy of a set. Only the output filter has copies."""
+        tables = () if self.has_egress_hook else output_filter.copies_of_set(self.table, set_name)
+        return [set(self._elements.read_set_keys(set_name, table)) for table in tables]
+
+    def _copies_filter_same_addresses(self) -> bool:
+        return all(
+            keys == {address_filter_ruleset.address_key(a) for a in self.filtered if filtered_set_name(a) == name}
+            for name in ("gated4", "gated6")
+            for keys in self._read_copies(name)
+        )
 
     def repair(
         self, address_interfaces: Collection[str], other_interfaces: Collection[str], detected_at: float
@@ -381,7 +431,7 @@ class AddressFilter:
                 break
             ms = {group: int(t * 1000) for group, t in remaining.items()}
             try:
-                self._elements.run([ElementOperation(False, "held", _FUSE_KEY), *build(ms)])
+                self._send([ElementOperation(False, "held", _FUSE_KEY), *build(ms)])
             except NftError as e:
                 if e.missing and self._clock() - started >= FUSE_SECONDS / 2:
                     self.stats.expired_fuses += 1
@@ -429,6 +479,10 @@ class AddressFilter:
     def _list_table_structure(self) -> str:
         return self._nft.run(f"list table netdev {self.table}", flags=STATELESS | HANDLES | TERSE)
 
+    def _list_all_tables(self) -> str:
+        flags = STATELESS | HANDLES | TERSE
+        return "".join(self._nft.run(f"list table {name}", flags=flags) for name in self._qualified_tables)
+
     def _list_set(self, set_name: str) -> str:
         return self._nft.run(f"list set netdev {self.table} {set_name}")
 
@@ -442,9 +496,21 @@ class AddressFilter:
             for suffix in sorted(address_filter_ruleset.chain_suffixes(listing) - desired):
                 for command in address_filter_ruleset.remove_chain_commands(self.table, suffix):
                     self._run(command, missing_ok=True)
-            self._installed_listing = self._list_table_structure()
+            self._remove_unused_output_filter()
+            self._installed_listing = self._list_all_tables()
         except NftError as e:  # the ruleset was flushed again in the meantime
             raise FilterError(msg("address_filter.nft_failed", "nft: {output}", output=e)) from None
+
+    def _remove_unused_output_filter(self) -> None:
+        """Delete the tables that a ruleset from before an upgrade of the kernel or of libnftables may contain.
+
+        Nothing would renew their leases, so they would block every address.
+        """
+        if self.has_egress_hook:
+            existing = self._nft.run("list tables").splitlines()
+            for name in output_filter.qualified_names(self.table):
+                if f"table {name}" in existing:
+                    self._run(f"delete table {name}", missing_ok=True)
 
     def _run(self, commands: str, *, missing_ok: bool = False) -> None:
         """Run nft commands. With ``missing_ok``, an object that does not exist is not an error."""
@@ -454,11 +520,15 @@ class AddressFilter:
             if not (missing_ok and e.missing):
                 raise FilterError(msg("address_filter.nft_failed", "nft: {output}", output=e)) from None
 
+    def _send(self, operations: list[ElementOperation]) -> None:
+        """Apply the operations to the sets and their copies in one transaction. May raise ``NftError``."""
+        self._elements.run(operations if self.has_egress_hook else output_filter.with_copies(self.table, operations))
+
     def _run_element_operations(self, operations: list[ElementOperation]) -> None:
         if not operations:
             return
         try:
-            self._elements.run(operations)
+            self._send(operations)
         except NftError as e:
             raise (FilterModified if e.missing else FilterError)(
                 msg("address_filter.nft_failed", "nft: {output}", output=e)

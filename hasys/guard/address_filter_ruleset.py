@@ -1,8 +1,8 @@
 """Generate the nftables table of the address filter, and parse listings of it. This module does no I/O.
 
 The table is of the *netdev* family. Its ingress hook sees a frame before any other part of the host does (DNAT,
-connection tracking, ARP), and its egress hook sees a frame last, including frames from packet sockets. An inet or arp
-table would leak in both directions.
+connection tracking, ARP), and its egress hook sees a frame last, including frames from packet sockets. Where the egress
+hook is missing, :mod:`hasys.guard.output_filter` replaces it.
 
 An address is *filtered* if it is in ``gated4`` or ``gated6``. It is *live* while it is an unexpired element of
 ``live4`` or ``live6``. An address that is filtered and not live is *blocked*. The address of a farm is never live, but
@@ -21,7 +21,9 @@ There are three kinds of interface:
 A frame that has a blocked address only as its *peer* passes, so clients on a Standby can reach the Active.
 
 The sets store IPv6 addresses as 128-bit numbers, because nftables 1.0.6 cannot match the target of a neighbor
-solicitation against a set of addresses.
+solicitation against a set of addresses. Without the egress hook they store addresses, because nftables 0.9 lists a set
+of numbers in a form that it cannot load. Solicitations then pass, and an advertisement is identified by its source,
+which Linux sets to the target.
 """
 
 from __future__ import annotations
@@ -47,57 +49,67 @@ class Permission(StrEnum):
     ANNOUNCE = "announced"
 
 
-_BLOCKED4 = "{0} @gated4 {0} != @live4 {0} != @served4"
+BLOCKED4 = "{0} @gated4 {0} != @live4 {0} != @served4"
 _BLOCKED6 = "{0} @gated6 {0} != @live6 {0} != @served6"
-_UNANNOUNCED4 = "{0} @gated4 {0} != @live4 {0} != @announced4"
+UNANNOUNCED4 = "{0} @gated4 {0} != @live4 {0} != @announced4"
 _UNANNOUNCED6 = "{0} @gated6 {0} != @live6 {0} != @announced6"
 _SADDR6, _DADDR6, _TARGET6 = "@nh,64,128", "@nh,192,128", "@th,64,128"
 _NEIGHBOR_DISCOVERY = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }"
 """Neighbor discovery runs over IP, so a node that only announces an address must receive and send these messages."""
 
-_IPV6_CHAINS = {
-    "neighbours_in": (f"{_DADDR6} @announced6 {_NEIGHBOR_DISCOVERY} return", "drop"),
-    "neighbours_out": (f"{_SADDR6} @announced6 {_NEIGHBOR_DISCOVERY} return", "drop"),
-    "ipv6_named_in": (_BLOCKED6.format(_DADDR6) + " jump neighbours_in",),
-    "ipv6_named_out": (_BLOCKED6.format(_SADDR6) + " jump neighbours_out",),
-    "ipv6_other_in": (_BLOCKED6.format(_DADDR6) + " fib daddr type local jump neighbours_in",),
-    "ipv6_other_out": (_BLOCKED6.format(_SADDR6) + " fib saddr type local jump neighbours_out",),
-    "ipv6_loopback": (_BLOCKED6.format(_DADDR6) + " drop", _BLOCKED6.format(_SADDR6) + " drop"),
-    "ipv6_target": (_UNANNOUNCED6.format(_TARGET6) + " drop",),
-}
-"""The rules that look up IPv6 addresses. No protocol match may precede a lookup in the same rule: nft would then list
-the raw offset as ``ip6 daddr``, refuse that line when it loads a saved ruleset, and so refuse the whole firewall."""
 
+def ipv6_chains(has_egress_hook: bool) -> dict[str, tuple[str, ...]]:
+    """Return the rules that look up IPv6 addresses, by the name of their chain.
+
+    No protocol match may precede a lookup in the same rule: nft would then list a raw offset as ``ip6 daddr``, refuse
+    that line when it loads a saved ruleset, and so refuse the whole firewall.
+    """
+    saddr, daddr, target = (_SADDR6, _DADDR6, _TARGET6) if has_egress_hook else ("ip6 saddr", "ip6 daddr", "ip6 saddr")
+    return {
+        "neighbours_in": (f"{daddr} @announced6 {_NEIGHBOR_DISCOVERY} return", "drop"),
+        "neighbours_out": (f"{saddr} @announced6 {_NEIGHBOR_DISCOVERY} return", "drop"),
+        "ipv6_named_in": (_BLOCKED6.format(daddr) + " jump neighbours_in",),
+        "ipv6_named_out": (_BLOCKED6.format(saddr) + " jump neighbours_out",),
+        "ipv6_other_in": (_BLOCKED6.format(daddr) + " fib daddr type local jump neighbours_in",),
+        "ipv6_other_out": (_BLOCKED6.format(saddr) + " fib saddr type local jump neighbours_out",),
+        "ipv6_loopback": (_BLOCKED6.format(daddr) + " drop", _BLOCKED6.format(saddr) + " drop"),
+        "ipv6_target": (_UNANNOUNCED6.format(target) + " drop",),
+    }
+
+
+_SOLICITATION_IN = "icmpv6 type nd-neighbor-solicit jump ipv6_target"
 _CARRIER_IN = (
-    _BLOCKED4.format("ip daddr") + " drop",
-    _UNANNOUNCED4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",  # let the Active's gratuitous ARP through
+    BLOCKED4.format("ip daddr") + " drop",
+    UNANNOUNCED4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",  # let the Active's gratuitous ARP through
     "meta protocol ip6 jump ipv6_named_in",
-    "icmpv6 type nd-neighbor-solicit jump ipv6_target",
+    _SOLICITATION_IN,
 )
-_CARRIER_OUT = (
-    _BLOCKED4.format("ip saddr") + " drop",
-    _UNANNOUNCED4.format("arp saddr ip") + " drop",
+CARRIER_OUT = (
+    BLOCKED4.format("ip saddr") + " drop",
+    UNANNOUNCED4.format("arp saddr ip") + " drop",
     "meta protocol ip6 jump ipv6_named_out",
     "icmpv6 type nd-neighbor-advert jump ipv6_target",
 )
 _OTHER_IN = (
-    _BLOCKED4.format("ip daddr") + " fib daddr type local drop",
-    _UNANNOUNCED4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",
+    BLOCKED4.format("ip daddr") + " fib daddr type local drop",
+    UNANNOUNCED4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",
     "meta protocol ip6 jump ipv6_other_in",
 )
 _OTHER_OUT = (
-    _BLOCKED4.format("ip saddr") + " fib saddr type local drop",
-    _UNANNOUNCED4.format("arp saddr ip") + " drop",
+    BLOCKED4.format("ip saddr") + " fib saddr type local drop",
+    UNANNOUNCED4.format("arp saddr ip") + " drop",
     "meta protocol ip6 jump ipv6_other_out",
     "icmpv6 type nd-neighbor-advert jump ipv6_target",
 )
 _LO_IN = (
-    _BLOCKED4.format("ip daddr") + " drop",
-    _BLOCKED4.format("ip saddr") + " drop",
+    BLOCKED4.format("ip daddr") + " drop",
+    BLOCKED4.format("ip saddr") + " drop",
     "meta protocol ip6 jump ipv6_loopback",
 )
 
-_ELEMENT = re.compile(r"(0x[0-9a-f]{32}|0x[0-9a-f]{8}|\d+\.\d+\.\d+\.\d+)(?: timeout \S+ expires ([0-9a-z]+))?")
+_ELEMENT = re.compile(
+    r"(0x[0-9a-f]{32}|0x[0-9a-f]{8}|[0-9a-f]*:[0-9a-f:.]+|\d+\.\d+\.\d+\.\d+)(?: timeout \S+ expires ([0-9a-z]+))?"
+)
 _DURATION = re.compile(r"(\d+)(ms|d|h|m|s)")
 _UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 
@@ -110,10 +122,10 @@ def table_name(instance: str) -> str:
     return "hasys_" + instance.replace("-", "_")
 
 
-def format_element(address: str) -> str:
+def format_element(address: str, has_egress_hook: bool = True) -> str:
     """Return the address as it is written in a set."""
     ip = ipaddress.ip_address(address)
-    return str(ip) if ip.version == 4 else f"0x{int(ip):032x}"
+    return str(ip) if ip.version == 4 or not has_egress_hook else f"0x{int(ip):032x}"
 
 
 def permitted_set_name(permission: Permission, address: str) -> str:
@@ -124,27 +136,33 @@ def filtered_set_name(address: str) -> str:
     return "gated6" if ":" in address else "gated4"
 
 
-def base_commands(table: str) -> str:
+def base_commands(table: str, has_egress_hook: bool = True) -> str:
     """Return the idempotent commands that create the table, its sets and the chain on ``lo``."""
     t = f"netdev {table}"
     return "\n".join((
         f"add table {t}",
-        f"add set {t} gated4 {{ type ipv4_addr; }}",
-        f"add set {t} gated6 {{ typeof {_TARGET6}; }}",
-        *(f"add set {t} {permission}4 {{ type ipv4_addr; flags timeout; }}" for permission in Permission),
-        *(f"add set {t} {permission}6 {{ typeof {_TARGET6}; flags timeout; }}" for permission in Permission),
+        *(set_command(t, f"{name}{version}", has_egress_hook) for name in ("gated", *Permission) for version in (4, 6)),
         f"add set {t} held {{ type mark; flags timeout; }}",
-        *(_regular_chain_commands(table, name, rules) for name, rules in _IPV6_CHAINS.items()),
+        *(chain_commands(t, name, rules) for name, rules in ipv6_chains(has_egress_hook).items()),
         _base_chain_commands(table, "lo_in", "lo", "ingress", _LO_IN),
     ))  # fmt: skip
 
 
 def interface_chain_commands(
-    table: str, interface: str, *, carries_addresses: bool, macs: Iterable[virtual_mac.VirtualMac] = ()
+    table: str,
+    interface: str,
+    *,
+    carries_addresses: bool,
+    macs: Iterable[virtual_mac.VirtualMac] = (),
+    has_egress_hook: bool = True,
 ) -> str:
-    """Return the commands that create both chains of an interface and replace their rules in one transaction."""
+    """Return the commands that create the chains of an interface and replace their rules in one transaction."""
     name = chain_suffix(interface)
-    ingress, egress = (_CARRIER_IN, _CARRIER_OUT) if carries_addresses else (_OTHER_IN, _OTHER_OUT)
+    ingress, egress = (_CARRIER_IN, CARRIER_OUT) if carries_addresses else (_OTHER_IN, _OTHER_OUT)
+    if not has_egress_hook:
+        return _base_chain_commands(
+            table, f"in_{name}", interface, "ingress", (r for r in ingress if r != _SOLICITATION_IN)
+        )
     mac_ingress, mac_egress = virtual_mac.interface_rules(interface, macs)
     return "\n".join((
         _base_chain_commands(table, f"in_{name}", interface, "ingress", (*ingress, *mac_ingress)),
@@ -170,9 +188,17 @@ def chain_suffixes(listing: str) -> set[str]:
     return set(re.findall(r"^\s*chain in_(\S+) \{", listing, re.MULTILINE))
 
 
-def filter_address_commands(table: str, addresses: Iterable[str]) -> list[str]:
+def is_made_for_egress_hook(listing: str) -> bool:
+    """Return whether a listing of the table shows the sets that are used together with the egress hook."""
+    return "type ipv6_addr" not in listing
+
+
+def filter_address_commands(table: str, addresses: Iterable[str], has_egress_hook: bool = True) -> list[str]:
     """Return the commands that add these addresses to the filtered sets."""
-    return [f"add element netdev {table} {filtered_set_name(a)} {{ {format_element(a)} }}" for a in addresses]
+    return [
+        f"add element netdev {table} {filtered_set_name(a)} {{ {format_element(a, has_egress_hook)} }}"
+        for a in addresses
+    ]
 
 
 @functools.lru_cache(maxsize=4096)
@@ -199,6 +225,7 @@ def parse_element_expiries(listing: str) -> dict[str, int | None]:
     result: dict[str, int | None] = {}
     for text, expires in _ELEMENT.findall(listing[start:] if start >= 0 else ""):
         name = str(ipaddress.IPv6Address(int(text, 16))) if len(text) == 34 and text[1] == "x" else text
+        name = str(ipaddress.IPv6Address(name)) if ":" in name else name
         result[name] = _parse_milliseconds(expires) if expires else None
     return result
 
@@ -210,11 +237,17 @@ def _parse_milliseconds(text: str) -> int:
 def _base_chain_commands(table: str, name: str, interface: str, hook: str, rules: Iterable[str]) -> str:
     # Run before every other chain on ingress, and after every other chain on egress.
     priority = -500 if hook == "ingress" else 500
-    t = f"netdev {table} {name}"
-    head = f'add chain {t} {{ type filter hook {hook} device "{interface}" priority {priority}; policy accept; }}'
-    return "\n".join((head, f"flush chain {t}", *(f"add rule {t} {rule}" for rule in rules)))
+    return chain_commands(f"netdev {table}", name, rules, f'{hook} device "{interface}" priority {priority}')
 
 
-def _regular_chain_commands(table: str, name: str, rules: Iterable[str]) -> str:
-    t = f"netdev {table} {name}"
-    return "\n".join((f"add chain {t}", f"flush chain {t}", *(f"add rule {t} {rule}" for rule in rules)))
+def chain_commands(table: str, name: str, rules: Iterable[str], hook: str = "") -> str:
+    """Return the commands that create a chain and replace its rules. ``table`` includes the family."""
+    chain = f"{table} {name}"
+    head = f"add chain {chain} {{ type filter hook {hook}; policy accept; }}" if hook else f"add chain {chain}"
+    return "\n".join((head, f"flush chain {chain}", *(f"add rule {chain} {rule}" for rule in rules)))
+
+
+def set_command(table: str, name: str, has_egress_hook: bool) -> str:
+    """Return the command that creates a set of addresses. ``table`` includes the family."""
+    key = "type ipv4_addr" if name.endswith("4") else f"typeof {_TARGET6}" if has_egress_hook else "type ipv6_addr"
+    return f"add set {table} {name} {{ {key};{'' if name.startswith('gated') else ' flags timeout;'} }}"

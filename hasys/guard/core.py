@@ -22,7 +22,7 @@ from hasys.guard.clone_detection import CloneDetector
 from hasys.guard.crash_log import CrashLog
 from hasys.guard.event_loop import Timer
 from hasys.guard.fence import FenceJob, describe_leftover, present_entries
-from hasys.guard.fence_plan_entries import Address, AnyAddress, RelayEntry
+from hasys.guard.fence_plan_entries import Address, AnyAddress, RelayEntry, rewrites_frames
 from hasys.guard.fence_tracker import FenceTracker
 from hasys.guard.gateway import Gateway
 from hasys.guard.injected_dependencies import GuardDependencies, PolicySource
@@ -44,6 +44,7 @@ from hasys.model import cluster_level, compat
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.network_faults import InterfaceFault
+from hasys.model.virtual_mac import egress_hook_message
 
 RECONCILE_INTERVAL_SECONDS = 10.0
 """The interval between full checks of the kernel state. Events are only hints; the full check is authoritative."""
@@ -471,6 +472,9 @@ class Guard:
                     error=self.deps.filter_error,
                 )
             )
+        lacks_egress_hook = self.deps.address_filter is not None and not self.deps.address_filter.has_egress_hook
+        if lacks_egress_hook and any(map(rewrites_frames, plan.entries)):
+            raise Refused(egress_hook_message())
         if self.deps.watchdog.hold_refusal_reason:
             raise Refused(self.deps.watchdog.hold_refusal_reason)
         stored = self.persistent_state.plans.get(group)

@@ -201,3 +201,8 @@ def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
                 f"{where}.kind: {json_fields.safe_repr(other)} is unknown: use address, cgroup, mount, fuse, "
                 "shared or relay"
             )
+
+
+def rewrites_frames(entry: object) -> bool:
+    """Return whether an entry needs the MAC address in outgoing frames to be replaced."""
+    return (isinstance(entry, AddressEntry) and bool(entry.mac)) or (isinstance(entry, RelayEntry) and entry.multicast)

@@ -23,6 +23,7 @@ from hasys.guard import (
     crash_log,
     emergency_reset,
     filtered_address_list_file,
+    output_filter,
     ownership_tokens,
     realtime,
     worker_thread,
@@ -198,7 +199,8 @@ class GuardProcess:
             routes.fileno(), lambda: self.guard.on_link_change() if routes.drain_and_check_changed() else None
         )
         if self.address_filter is not None:
-            changes = NftEvents(self.address_filter.table, self.netlink_ports)
+            table = self.address_filter.table
+            changes = NftEvents((table, output_filter.table_name(table)), self.netlink_ports)
             self.loop.add_reader(
                 changes.fileno(), lambda: self.guard.on_nft_change() if changes.drain_and_check_changed() else None
             )
@@ -340,7 +342,7 @@ def _open_filters(
             (),
             msg(
                 "address_filter.unsupported",
-                "{error}; the address filter requires nftables with the netdev egress hook (Linux 5.16)",
+                "{error}; the address filter requires nftables with the netdev family; run 'hasys doctor'",
                 error=e,
             ),
         )

@@ -50,7 +50,7 @@ class RouteEvents:
 
 
 class NftEvents(RouteEvents):
-    """Signals changes that other processes make to an nftables table.
+    """Signals changes that other processes make to the nftables tables with these names.
 
     A socket filter in the kernel drops the guard's own changes by the netlink port of their sender, because a refresh
     must not wake the process that made it.
@@ -58,9 +58,9 @@ class NftEvents(RouteEvents):
 
     family, groups = NETLINK_NETFILTER, 0
 
-    def __init__(self, table: str, own_ports: Collection[int]) -> None:
+    def __init__(self, tables: Collection[str], own_ports: Collection[int]) -> None:
         super().__init__()
-        self._table = table.encode() + b"\0"
+        self._tables = {(NFTA_TABLE, table.encode() + b"\0") for table in tables}
         _ignore_messages_from_ports(self._socket, frozenset(own_ports) - {0})
         self._socket.setsockopt(270, 1, NFNLGRP_NFTABLES)  # SOL_NETLINK, NETLINK_ADD_MEMBERSHIP
 
@@ -68,7 +68,7 @@ class NftEvents(RouteEvents):
         return any(
             kind >> 8 == NFNL_SUBSYS_NFTABLES
             and kind & 0xFF != NFT_MSG_NEWGEN
-            and (NFTA_TABLE, self._table) in attributes(body[4:])
+            and not self._tables.isdisjoint(attributes(body[4:]))
             for kind, _, _, body in messages(data)
         )
 

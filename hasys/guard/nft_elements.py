@@ -18,7 +18,7 @@ from typing import NamedTuple
 from hasys.guard.nft import NftError
 from hasys.linux.netlink import HEADER, NLM_F_DUMP, NLMSG_DONE, NLMSG_ERROR, attribute, attributes, messages
 
-INET, NETDEV = 1, 5
+INET, ARP, NETDEV = 1, 3, 5
 """The nftables table families."""
 _NETLINK_NETFILTER, _SUBSYSTEM = 12, 10
 _BATCH_BEGIN, _BATCH_END = 0x10, 0x11
@@ -28,6 +28,15 @@ _NESTED = 0x8000
 _LIST_TABLE, _LIST_SET, _LIST_ELEMENTS, _LIST_ELEM = 1, 2, 3, 1
 _ELEM_KEY, _ELEM_TIMEOUT, _DATA_VALUE = 1, 4, 1
 _GENERIC = struct.Struct(">BBH")
+_SO_SNDBUFFORCE = 32
+_MAX_BATCH_BYTES = 4 << 20
+
+
+class TableId(NamedTuple):
+    """Identifies an nftables table."""
+
+    family: int
+    name: str
 
 
 class ElementOperation(NamedTuple):
@@ -40,27 +49,29 @@ class ElementOperation(NamedTuple):
     set_name: str
     key: bytes
     timeout_ms: int | None = None
+    table: TableId | None = None
+    """The table of the set, if it is not the one for which :class:`NftElements` was created."""
 
 
 class NftElements:
     """Changes the set elements of one table, in the network namespace in which the object was created."""
 
     def __init__(self, table: str, family: int = NETDEV) -> None:
-        self._table, self._family = table, family
+        self._table = TableId(family, table)
         self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, _NETLINK_NETFILTER)
         self._socket.setblocking(False)
         self._socket.bind((0, 0))
+        with suppress(PermissionError):  # A transaction must fit into the buffer. The default holds 2,000 operations.
+            self._socket.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, _MAX_BATCH_BYTES)
         self.port: int = self._socket.getsockname()[0]
         """The netlink port, which identifies this object's own changes in nftables events."""
 
     def run(self, operations: Sequence[ElementOperation]) -> None:
         """Apply the operations in order as one atomic transaction. May raise :class:`hasys.guard.nft.NftError`."""
         parts, last = [_BEGIN], len(operations) - 1
-        for i, (add, set_name, key, timeout_ms) in enumerate(operations):
+        for i, (add, set_name, key, timeout_ms, table) in enumerate(operations):
             parts.append(
-                _message_without_timeout(
-                    self._table, self._family, add, set_name, key, timeout_ms is not None, i == last
-                )
+                _message_without_timeout(table or self._table, add, set_name, key, timeout_ms is not None, i == last)
             )
             if timeout_ms is not None:
                 parts.append(timeout_ms.to_bytes(8, "big"))
@@ -73,9 +84,10 @@ class NftElements:
         if code:
             raise NftError(os.strerror(code), missing=code == errno.ENOENT)
 
-    def read_set_keys(self, set_name: str) -> list[bytes]:
+    def read_set_keys(self, set_name: str, table: TableId | None = None) -> list[bytes]:
         """Return the keys that are in the set now. May raise :class:`hasys.guard.nft.NftError` or ``OSError``."""
-        body = _GENERIC.pack(self._family, 0, 0) + attribute(_LIST_TABLE, self._table.encode() + b"\0")
+        family, name = table or self._table
+        body = _GENERIC.pack(family, 0, 0) + attribute(_LIST_TABLE, name.encode() + b"\0")
         body += attribute(_LIST_SET, set_name.encode() + b"\0")
         self._socket.send(_message(_GETSETELEM, _REQUEST | NLM_F_DUMP, body))
         keys: list[bytes] = []
@@ -114,7 +126,7 @@ def _error_number(datagram: bytes) -> int:
 
 @lru_cache(maxsize=8192)
 def _message_without_timeout(
-    table: str, family: int, add: bool, set_name: str, key: bytes, timed: bool, acknowledged: bool
+    table: TableId, add: bool, set_name: str, key: bytes, timed: bool, acknowledged: bool
 ) -> bytes:
     """Return the netlink message that adds or deletes a set element, without its trailing timeout value.
 
@@ -122,10 +134,10 @@ def _message_without_timeout(
     """
     timeout = attribute(_ELEM_TIMEOUT, bytes(8)) if add and timed else b""
     element = attribute(_ELEM_KEY | _NESTED, attribute(_DATA_VALUE, key)) + timeout
-    body = attribute(_LIST_TABLE, table.encode() + b"\0") + attribute(_LIST_SET, set_name.encode() + b"\0")
+    body = attribute(_LIST_TABLE, table.name.encode() + b"\0") + attribute(_LIST_SET, set_name.encode() + b"\0")
     body += attribute(_LIST_ELEMENTS | _NESTED, attribute(_LIST_ELEM | _NESTED, element))
     flags = _REQUEST | (_CREATE if add else 0) | (_ACK if acknowledged else 0)
-    message = _message(_NEWSETELEM if add else _DELSETELEM, flags, _GENERIC.pack(family, 0, 0) + body)
+    message = _message(_NEWSETELEM if add else _DELSETELEM, flags, _GENERIC.pack(table.family, 0, 0) + body)
     return message[:-8] if timeout else message
 
 

@@ -269,6 +269,7 @@ class RequestHandler:
             return {"kind": "none", "message": self._guard.deps.filter_error}
         return {
             "kind": "netdev",
+            "egress_hook": address_filter.has_egress_hook,
             "table": address_filter.table,
             "gated": sorted(address_filter.filtered),
             "live": sorted(a for addresses in address_filter.held.values() for a in addresses),

@@ -6,6 +6,8 @@ import hashlib
 import ipaddress
 import re
 
+from hasys.model.coded_messages import msg
+
 AUTO = "auto"
 """The value of ``virtualMAC`` that derives the MAC address from the IP address."""
 
@@ -15,6 +17,15 @@ _MAC = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}", re.IGNORECASE)
 def is_unicast_mac(text: str) -> bool:
     """Return whether ``text`` is a MAC address with colons that a single interface can have."""
     return bool(_MAC.fullmatch(text)) and not int(text[:2], 16) & 1 and text != "00:00:00:00:00:00"
+
+
+def egress_hook_message() -> str:
+    """Return why a node without the netdev egress hook cannot send from another MAC address."""
+    return msg(
+        "address_filter.needs_egress_hook",
+        "virtualMAC and 'wayIn: Multicast' need the netdev egress hook, which this node's kernel or nftables lacks; "
+        "remove the setting, or upgrade to Linux 5.16 and nftables 1.0.2",
+    )
 
 
 def resolve(setting: str, address: str) -> str:

@@ -15,6 +15,7 @@ from hasys.config import NodeConfig
 from hasys.directories.storage import uninstall_cleanup
 from hasys.guard.address_filter_ruleset import table_name
 from hasys.guard.nft import Nft, NftError, NftUnavailable
+from hasys.guard.output_filter import qualified_names
 from hasys.guard.state_file import StateFile, StateFileCorrupt
 from hasys.linux import cgroup
 from hasys.reconciler.connection_hold_filter import hold_table_name
@@ -45,7 +46,8 @@ def clean_up(config: NodeConfig) -> bool:
         _kill_workers(node_cgroup)
     uninstall_cleanup.unmount_all(config.run_dir)
     if config.me.runs_groups:
-        for table in (f"netdev {table_name(config.instance)}", f"inet {hold_table_name(config.instance)}"):
+        name = table_name(config.instance)
+        for table in (f"netdev {name}", *qualified_names(name), f"inet {hold_table_name(config.instance)}"):
             with suppress(NftUnavailable, NftError):  # The table was never created.
                 Nft().run(f"delete table {table}")
     if node_cgroup:

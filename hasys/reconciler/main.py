@@ -56,6 +56,7 @@ from hasys.reconciler.migration_tunnels import TunnelService
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.node_boot_hook import run_common_start
 from hasys.reconciler.node_context import NodeContext
+from hasys.reconciler.output_filter_detection import OutputFilterDetector
 from hasys.reconciler.package_upgrades import PackageUpgrade
 from hasys.reconciler.persistent_object_cache import DiskCache
 from hasys.reconciler.policy_follower import PolicyFollower
@@ -237,7 +238,15 @@ class Agent:
         self.networks = NetworkWatcher(
             config, self.cache, registrar, self.addresses, self.guard, lambda: self.readiness.recheck_all()
         )
-        preflight = Preflight(config.name, mounts, systemctl, registrar.find_local_address_conflict, self.networks.bgp)
+        output_filter = OutputFilterDetector(config.instance)
+        preflight = Preflight(
+            config.name,
+            mounts,
+            systemctl,
+            registrar.find_local_address_conflict,
+            self.networks.bgp,
+            lacks_egress_hook=output_filter.is_in_use,
+        )
         self.readiness = StandbyReadiness(config.name, self.cache, preflight.check_group, self.monitors.send_metrics)
         collector = Collector(Machine(), (config.name, *config.me.addresses))
         self.fact_reporter = FactReporter(
@@ -353,7 +362,7 @@ class Agent:
                 databases.get_or_create_replica,
                 directories.ensure_worker_supervisor,
                 self.networks.monitor.watch_address_conflicts,
-                announcer=Announcer(self.networks.monitor.gateways),
+                announcer=Announcer(self.networks.monitor.gateways, output_filter.announcement_mark),
                 get_neighbors=self.networks.monitor.responding_neighbors,
                 address_conflict=registrar.find_local_address_conflict,
                 on_address_announced=self.connections.on_announced,

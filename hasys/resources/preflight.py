@@ -29,6 +29,7 @@ class Preflight:
     systemctl: Systemctl
     conflict: Callable[[pb.VirtualIP], str]
     bgp: BgpStatus | None = None
+    lacks_egress_hook: Callable[[], bool] = lambda: False
 
     async def check_group(self, resources: Mapping[str, Resource], mount_points: Collection[str]) -> str:
         """Return what the group's required resources lack on this node and how to fix it, or "".

@@ -129,13 +129,15 @@ def relay_commands(table: str, shared: Mapping[str, Collection[FarmEntry]], macs
     for interface in interfaces:
         own_mac, local_entries = _format_mac(macs[interface]), [e for e in entries if e.interface == interface]
         chains = f"{t} in_{chain_suffix(interface)}", f"{t} out_{chain_suffix(interface)}"
-        for chain, hook in zip(chains, ("ingress", "egress"), strict=True):
+        multicast = sorted({e.address for e in local_entries if isinstance(e, RelayEntry) and e.multicast})
+        hooks = ("ingress", "egress") if multicast else ("ingress",)  # Other farms work without the egress hook.
+        for chain, hook in zip(chains, hooks, strict=False):
             attachment = f'{hook} device "{interface}" priority {-600 if hook == "ingress" else 400}'
             yield f"add chain {chain} {{ type filter hook {attachment}; policy accept; }}"
         yield f"add rule {chains[0]} ether saddr {_RELAYED_MAC} return"
         for address in sorted({e.address for e in local_entries}):
             yield from (f"add rule {chains[0]} {rule}" for rule in _relay_rules(interface, own_mac, address))
-        for address in sorted({e.address for e in local_entries if isinstance(e, RelayEntry) and e.multicast}):
+        for address in multicast:
             yield from (f"add rule {chains[1]} {rule}" for rule in _mac_rewrite_rules(macs[interface], address))
 
 

@@ -271,7 +271,7 @@ def check_nftables() -> Finding:
     try:
         nft = Nft()
         try:
-            check_kernel_support(nft, "hasys_doctor")
+            has_egress_hook = check_kernel_support(nft, "hasys_doctor")
         finally:
             nft.close()
     except NftUnavailable as e:
@@ -288,7 +288,8 @@ def check_nftables() -> Finding:
     except (NftError, OSError) as e:
         fix = msg(
             "doctor.enable_nf_tables",
-            "use Linux 5.16 or newer, with nf_tables and its netdev family; in a container, grant CAP_NET_ADMIN",
+            "use a kernel with nf_tables and its netdev, inet and arp families, and nftables 0.9.8 or later; in a "
+            "container, grant CAP_NET_ADMIN",
         )
         return Finding(
             BAD,
@@ -296,6 +297,13 @@ def check_nftables() -> Finding:
             msg("doctor.nftables_rejected", "the kernel rejects the rules for virtual IPs: {error}", error=e),
             fix,
         )
+    if not has_egress_hook:
+        detail = msg(
+            "doctor.nftables_without_egress_hook",
+            "virtual IPs work without the egress hook; virtualMAC and multicast farms do not, and the raw frames of "
+            "other programs are not filtered",
+        )
+        return Finding(GOOD, "nftables", detail)
     return Finding(GOOD, "nftables", msg("doctor.nftables_accepted", "the kernel accepts the rules for virtual IPs"))
 
 

@@ -104,9 +104,18 @@ class Announcer:
     must not pay that cost for each of them.
     """
 
-    def __init__(self, get_gateways: Callable[[str], Iterable[str]] = lambda interface: ()) -> None:
-        """Create the sender. ``get_gateways`` returns the routers on an interface, which are also queried."""
-        self._get_gateways = get_gateways
+    def __init__(
+        self,
+        get_gateways: Callable[[str], Iterable[str]] = lambda interface: (),
+        get_mark: Callable[[str], int] = lambda interface: 0,
+    ) -> None:
+        """Create the sender. ``get_gateways`` returns the routers on an interface, which are also queried.
+
+        If ``get_mark`` returns a packet mark for an interface, the address filter cannot see the frames that a packet
+        socket sends there. They are then sent to ``lo`` with that mark, and the filter checks and forwards them.
+        """
+        self._get_gateways, self._get_mark = get_gateways, get_mark
+        self._mark = 0
         self._socket: socket.socket | None = None
 
     def send(self, address: str, link: Link) -> None:
@@ -116,8 +125,12 @@ class Announcer:
             weakref.finalize(self, self._socket.close)
         router = ":" in address and read_value(IPV6_SYSCTL_DIR / link.name / "forwarding") not in ("", "0")
         queries = build_queries(address, link, self._get_gateways(link.name))
+        mark = self._get_mark(link.name) if link.hardware == ETHERNET else 0  # lo carries only Ethernet frames.
+        if mark != self._mark:
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, struct.pack("=I", mark))
+            self._mark = mark
         for frame in (*build_frames(address, link, router=router), *queries):
-            self._socket.sendto(frame, (link.name, 0))
+            self._socket.sendto(frame, ("lo" if mark else link.name, 0))
 
 
 def _build_advertisement(ip: bytes, mac: bytes, router: bool) -> bytes:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import virtual_ip
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
+from hasys.model import virtual_mac
 from hasys.model.farm_names import is_instance
 from hasys.resources import spec_defaults
 from hasys.resources.driver import Driver, DriverContext
@@ -64,6 +65,8 @@ async def _preflight_address(resource: pb.VirtualIP, context: PreflightContext) 
         return ""
     if resource.spec.bgp and host.bgp is not None:
         return host.conflict(resource) or await host.bgp.find_session_problem(spec_defaults.address_of(resource.spec))
+    if (resource.spec.virtual_mac or resource.spec.way_in == pb.Multicast) and host.lacks_egress_hook():
+        return virtual_mac.egress_hook_message()
     interface = interface_on(resource.spec, host.node)
     return host.conflict(resource) if interface else spec_defaults.no_interface_message(host.node)
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from hasys.guard import address_filter_ruleset
-from hasys.guard.address_filter import AddressFilter, LeaseExpired
+from hasys.guard.address_filter import EGRESS_HOOK_VARIABLE, AddressFilter, LeaseExpired
 from hasys.guard.address_filter_ruleset import FUSE_MARK, group_mark
 from hasys.guard.nft import Nft
 from hasys.guard.nft_elements import NftElements
@@ -44,8 +44,10 @@ CLOCK_TOLERANCE_SECONDS = 0.02
 """The tolerance for this test's own time measurements."""
 
 
-@pytest.fixture
-def rig(tmp_path: Path) -> Iterator[GuardRig]:
+@pytest.fixture(params=["egress hook", "output filter"])
+def rig(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[GuardRig]:
+    if request.param == "output filter":
+        monkeypatch.setenv(EGRESS_HOOK_VARIABLE, "off")
     with GuardRig(tmp_path) as new_rig:
         yield new_rig
 
@@ -121,6 +123,7 @@ def test_dnat_service_of_blocked_address_is_unreachable(rig: GuardRig, blocked: 
         assert can_reach(rig.peer, VIP4, 80)
 
 
+@pytest.mark.parametrize("rig", ["egress hook"], indirect=True)
 def test_announcement_from_packet_socket_is_dropped_while_blocked(rig: GuardRig, blocked: GuardSession) -> None:
     mac = bytes.fromhex(rig.node.mac().replace(":", ""))
     vip = socket.inet_aton(VIP4)
