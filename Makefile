@@ -216,7 +216,7 @@ postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL repl
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
-OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter browser databases install manual modules monitoring sdk shares vm)
+OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter browser databases install manual modules monitoring oldkernel sdk shares vm)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)

@@ -249,7 +249,7 @@ class VmEnv:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        build_image()  # This needs the host's network, which the process is about to leave.
+        self._build_image()  # This needs the host's network, which the process is about to leave.
         self.uses_uml = self.PREFER_UML and accelerator() != "kvm"
         self._create_network()
         self.client = directory / "cluster" / "client" / "client.yaml"
@@ -265,6 +265,9 @@ class VmEnv:
     def observer(self) -> AddressObserver:
         """The observer of the address. It starts at the first access."""
         return AddressObserver({name: qemu.mac(name, 0) for name in NODES})
+
+    def _build_image(self) -> None:
+        build_image()
 
     def _configure_members(self, directory: Path) -> None:
         """Write the configuration of each member, as an administrator would."""

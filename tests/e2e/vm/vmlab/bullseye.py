@@ -6,8 +6,12 @@ Its own Python is too old for hasys. tools/python.sh installs a newer one on the
 from __future__ import annotations
 
 import os
+import sysconfig
+from compileall import compile_dir
 from pathlib import Path
 
+from hasys.lab.shell import run
+from tests import ROOT
 from tests.e2e.vm.vmlab import image
 
 DIRECTORY = Path(os.environ.get("HASYS_VM_DIR", "/var/tmp/hasys-vm") + "-bullseye")
@@ -25,3 +29,18 @@ def ensure() -> Path:
     """Build the image unless it exists, and return its directory."""
     image.ensure(DIRECTORY, RECIPE)
     return DIRECTORY
+
+
+def create_python(directory: Path) -> list[tuple[str, str]]:
+    """Create a virtual environment that runs this checkout and its libraries, and return the shares that it needs.
+
+    A guest that mounts ``directory`` anywhere can run ``bin/python`` in it.
+    """
+    run(str(PYTHON_PREFIX / "bin/python3.11"), "-m", "venv", "--without-pip", str(directory), timeout=120)
+    libraries = sysconfig.get_path("purelib")
+    (directory / "lib/python3.11/site-packages/checkout.pth").write_text(
+        f"{ROOT}\n{PYTHON_PREFIX}/portable\n{libraries}\n"
+    )
+    compile_dir(ROOT / "hasys", quiet=2)  # The shares are read-only, so a guest would compile at every start.
+    paths = [ROOT, PYTHON_PREFIX, *([] if Path(libraries).is_relative_to(ROOT) else [libraries])]
+    return [(str(path), str(path)) for path in paths]
