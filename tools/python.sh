@@ -1,18 +1,25 @@
 #!/bin/sh
-# Installs Python 3.11 from conda-forge for test guests whose own Python is too old. This needs root and micromamba.
-set -eu
-prefix=/opt/hasys-tests/python/3.11
-umask 022
-if [ ! -x "$prefix/bin/python3.11" ]; then
-    if ! command -v micromamba >/dev/null; then
-        echo "setup: Python 3.11 for old guests is installed with micromamba, which is missing" >&2
-        exit 1
+# Prints the Python with which to set up hasys: $PYTHON, or else the first available version that pyproject.toml lists.
+# The system's Python takes precedence over others on PATH, because operators run hasys with it and a self-built Python
+# is often a third slower.
+# With --all, it prints one interpreter for each installed version.
+set -u
+cd "$(dirname "$0")/.." || exit
+version() {  # A launcher may exist without its Python, and Debian's Python without python3-venv.
+    "$1" -c 'import sys, venv, ensurepip; assert sys.version_info >= (3, 11); print("3.%d" % sys.version_info[1])' 2>/dev/null
+}
+named() { sed -n "s|.*Python :: \(3\.[0-9]*\)\".*|$1python\1|p" pyproject.toml; }
+found=
+for python in ${PYTHON:-$(named "${SYSTEM:-/usr/bin}/") $(named "") python3}; do
+    if this=$(version "$python"); then
+        case " $found " in *" $this "*) continue;; esac
+        echo "$python"
+        [ "${1:-}" = --all ] || exit 0
+        found="$found $this"
+    elif [ -n "${PYTHON:-}" ]; then
+        echo "setup: $python is not Python 3.11 or later with the modules venv and ensurepip" >&2; exit 1
     fi
-    echo "setup: installing Python 3.11 in $prefix"
-    micromamba create -q -y -p "$prefix" -c conda-forge python=3.11 pip >/dev/null || { rm -rf "$prefix"; exit 1; }
-    # Guests mount it read-only, and would otherwise compile the standard library at every start.
-    "$prefix/bin/python3.11" -m compileall -q -x '/tests?/' "$prefix/lib/python3.11" >/dev/null || true
-fi
-# Guests use the libraries of the checkout, except those whose build for this host needs a newer glibc.
-[ -d "$prefix/portable" ] || "$prefix/bin/python3.11" -m pip install -q --root-user-action ignore --no-deps \
-    --only-binary :all: --platform "manylinux_2_28_$(uname -m)" --target "$prefix/portable" cryptography
+done
+[ -z "$found" ] || exit 0
+echo "setup: no Python from 3.11 on that has the modules venv and ensurepip: name one, make setup PYTHON=/path/to/python3" >&2
+exit 1

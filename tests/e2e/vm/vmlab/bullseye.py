@@ -1,6 +1,6 @@
 """The image of Debian 11: Linux 5.10, nftables 0.9.8, systemd 247 and glibc 2.31.
 
-Its own Python is too old for hasys. tools/python.sh installs a newer one on the host, which the guests mount.
+Its own Python is too old for hasys. tools/guest-python.sh installs a newer one on the host, which the guests mount.
 """
 
 from __future__ import annotations
