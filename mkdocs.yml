@@ -65,6 +65,7 @@ nav:
           - guides/install.md
           - guides/members.md
           - guides/shared-witness.md
+          - guides/windows.md
           - guides/two-nodes.md
           - guides/gateway.md
           - guides/arbiter.md
@@ -264,6 +265,7 @@ nav:
           - development/decisions/0060-write-back-directories.md
           - development/decisions/0061-speed-of-replicated-directories.md
           - development/decisions/0062-live-migration.md
+          - development/decisions/0068-windows.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

@@ -11,8 +11,8 @@ import os
 import sys
 from contextlib import suppress
 
-_PROCESS_COMMANDS = ("guard", "store", "agent", "node", "witness")
-IS_GUARD = sys.argv[1:3] == ["guard", "run"]
+_PROCESS_COMMANDS = ("store", "witness") if sys.platform == "win32" else ("guard", "store", "agent", "node", "witness")
+IS_GUARD = sys.argv[1:3] == ["guard", "run"] and "guard" in _PROCESS_COMMANDS
 
 if IS_GUARD:
     gc.disable()

@@ -16,6 +16,7 @@ import click
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.node import paths as node_paths
+from hasys.portable import host
 
 _META_KEY = "hasys.cli.cluster_context_selection"
 CommandFunction = TypeVar("CommandFunction", bound=Callable[..., Any])
@@ -55,7 +56,9 @@ def require_context_path() -> Path:
     if _explicit_context_path() is None and not path.exists():
         suggestion = _guess_context_path()
         unreadable = node_paths.CLUSTERS_DIR.is_dir() and not os.access(node_paths.CLUSTERS_DIR, os.R_OK)
-        if os.geteuid() != 0 and (unreadable or (suggestion and suggestion.is_relative_to(node_paths.CLUSTERS_DIR))):
+        if not host.is_administrator() and (
+            unreadable or (suggestion and suggestion.is_relative_to(node_paths.CLUSTERS_DIR))
+        ):
             raise ConfigRefused(
                 msg(
                     "context.needs_root",
@@ -100,12 +103,12 @@ def _explicit_context_path() -> Path | None:
 
 
 def _user_context_path() -> Path:
-    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "hasys" / "client.yaml"
+    return host.user_config_dir() / "hasys" / "client.yaml"
 
 
 def _machine_context_path() -> Path | None:
     """Return the client settings of this machine's cluster if the user is root and there is exactly one cluster."""
-    paths = list(node_paths.CLUSTERS_DIR.glob("*/client/client.yaml")) if os.geteuid() == 0 else []
+    paths = list(node_paths.CLUSTERS_DIR.glob("*/client/client.yaml")) if host.is_administrator() else []
     return paths[0] if len(paths) == 1 else None
 
 

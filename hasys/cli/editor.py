@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 import shutil
 import signal
 import subprocess
@@ -12,10 +11,11 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.portable.terminal import DEFAULT_EDITORS, split_command
 
-_DEFAULT_EDITORS = ("editor", "vim", "nano", "vi")
-"""The editors to look for, in this order. On Debian, ``editor`` is the one that the administrator selected."""
-_TERMINAL_EDITORS = frozenset({*_DEFAULT_EDITORS, "sensible-editor", "nvim", "pico", "mcedit", "joe", "micro"})
+_TERMINAL_EDITORS = frozenset(
+    {"editor", "vim", "nano", "vi", "sensible-editor", "nvim", "pico", "mcedit", "joe", "micro"}
+)
 """The editors that can hang without a terminal. Any other program may be a script or may open a window."""
 
 
@@ -26,7 +26,7 @@ def run_editor(path: Path) -> None:
     # not inherited by the editor.
     previous_handler = signal.signal(signal.SIGINT, lambda *_: None)
     try:
-        program, *arguments = shlex.split(command)
+        program, *arguments = split_command(command)
         if Path(program).name in _TERMINAL_EDITORS and not (sys.stdin.isatty() and sys.stdout.isatty()):
             raise Refused(
                 msg(
@@ -64,6 +64,6 @@ def run_editor(path: Path) -> None:
 def _find_editor() -> str:
     """Return the command line of the editor, without the file."""
     configured = [os.environ.get(name, "").strip() for name in ("VISUAL", "EDITOR")]
-    if command := next(filter(None, configured), None) or next(filter(shutil.which, _DEFAULT_EDITORS), None):
+    if command := next(filter(None, configured), None) or next(filter(shutil.which, DEFAULT_EDITORS), None):
         return command
     raise Refused(msg("cli_editor.none_installed", "no text editor was found; install nano or vim, or set $EDITOR"))

@@ -6,16 +6,17 @@ import importlib
 import os
 import sys
 from collections.abc import Container, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NoReturn
 
 import click
 
-from hasys.cli import exit_codes
+from hasys.cli import exit_codes, platform_support
 from hasys.cli.help_format import add_examples_to_help, write_paragraph, write_rows
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
+from hasys.portable import IS_WINDOWS, needs_linux
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,8 @@ class PartlyLazyGroup(click.Group):
         return sorted((*self.commands, *self.table))
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if platform_support.is_unavailable(path := f"{self.name} {cmd_name}"):
+            return platform_support.refusing_command(path)
         entry = self.table.get(cmd_name)
         return LazyCommand(*entry, summary="", section="").load() if entry else super().get_command(ctx, cmd_name)
 
@@ -97,7 +100,11 @@ class LazyGroup(click.Group):
         return list(self.table)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if platform_support.is_unavailable(cmd_name):
+            return platform_support.refusing_command(cmd_name)
         entry = self.table.get(cmd_name)
+        if entry and IS_WINDOWS:
+            entry = replace(entry, module=platform_support.WINDOWS_MODULES.get(cmd_name, entry.module))
         return entry.load() if entry else None
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[click.shell_completion.CompletionItem]:
@@ -176,6 +183,8 @@ class LazyGroup(click.Group):
         except Exception as error:
             if os.environ.get("HASYS_DEBUG"):
                 raise
+            if platform_support.is_missing_linux_feature(error):
+                exit_with_error(needs_linux(msg("platform.this_command", "this command")))
             _exit(
                 exit_codes.REFUSED,
                 msg(

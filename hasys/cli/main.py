@@ -489,4 +489,4 @@ def main() -> None:
     """Run the ``hasys`` command."""
     prepare_output()
     click.termui.visible_prompt_func = prompt_translated
-    app(prog_name="hasys")
+    app(prog_name="hasys", windows_expand_args=False)  # Arguments such as /etc/* and $HOME are meant for a node.

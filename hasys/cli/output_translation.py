@@ -10,6 +10,7 @@ from typing import IO, Any
 
 import click
 
+from hasys.portable.host import user_language
 from hasys.util.i18n import korean_catalog
 
 _LOCALE_VARIABLES = ("LC_ALL", "LC_MESSAGES", "LANG")
@@ -56,7 +57,9 @@ def is_korean_selected(stream: IO[Any], environment: Mapping[str, str]) -> bool:
     the stream's encoding cannot represent Hangul.
     """
     explicit = environment.get("HASYS_LANG")
-    language = explicit or next((value for name in _LOCALE_VARIABLES if (value := environment.get(name))), "")
+    language = explicit or next(
+        (value for name in _LOCALE_VARIABLES if (value := environment.get(name))), user_language()
+    )
     if not _KOREAN_LOCALE.match(language) or not (explicit or stream.isatty()):
         return False
     try:

@@ -8,6 +8,8 @@ import sys
 from collections.abc import Mapping
 from typing import Any
 
+from hasys.portable.terminal import redirected_encoding
+
 KOREAN_ENCODING = "cp949"
 """CP949 is a superset of EUC-KR."""
 _LEGACY_CODESETS = ("euckr", "cp949", "uhc", "ms949", "ksc5601")
@@ -32,6 +34,8 @@ def configure_stream_encoding(stream: object, environment: Mapping[str, str]) ->
     encoding = None
     if stream.isatty() and stream.encoding.lower() == "utf-8" and "PYTHONIOENCODING" not in environment:
         encoding = KOREAN_ENCODING if _is_legacy_locale(environment) else None
+    elif not stream.isatty() and "PYTHONIOENCODING" not in environment:
+        encoding = redirected_encoding(stream.encoding)
     stream.reconfigure(encoding=encoding, errors="replace")
 
 

@@ -43,6 +43,7 @@ from hasys.model.detection import Detection
 from hasys.model.errors import ConfigRefused
 from hasys.model.telemetry_config import TelemetryConfig
 from hasys.model.timing import LEGACY_PROFILES, PROFILES, InvalidTiming, Timing, resolve_profile, timing_settings
+from hasys.portable.host import RUN_DIR
 from hasys.util.files import check_private, read_text
 
 
@@ -388,7 +389,7 @@ class _ConfigParser:
             lease_secret=self.parse_file_path(self.raw, "leaseSecret", "leaseSecret", "lease.secret"),
             node_secret=self.parse_file_path(self.raw, "nodeSecret", "nodeSecret", "node.secret"),
             data_dir=self.parse_file_path(self.raw, "dataDir", "dataDir", "data"),
-            run_dir=Path(self.parse_string(self.raw, "runDir", "runDir", f"/run/hasys/{cluster}-{name}")),
+            run_dir=Path(self.parse_string(self.raw, "runDir", "runDir", str(RUN_DIR / f"{cluster}-{name}"))),
             policy=self.policy(members),
             arbiter=self.parse_arbiter(),
             router=self.parse_router(members),

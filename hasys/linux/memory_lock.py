@@ -10,12 +10,14 @@ import errno
 import gc
 import mmap
 import os
-import resource
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from hasys.linux.procfs import has_capability
+
+if sys.platform != "win32":  # The functions for the garbage collector also work on Windows.
+    import resource
 
 SMALL_HEAP_OBJECTS = 250_000
 """The number of tracked objects up to which a full collection (about 50 ms) is acceptable even when busy."""

@@ -9,7 +9,7 @@ import logging
 import socket
 import ssl
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from cryptography import x509
@@ -17,9 +17,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
+from hasys.portable.sockets import interface_addresses
 from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS, read_validity
 from hasys.util.files import read_or_empty, replace_files
 
@@ -158,8 +158,8 @@ def _create_self_signed(hosts: Sequence[str]) -> tuple[bytes, bytes]:
 def _local_addresses() -> Iterable[str]:
     """Return the addresses of this machine, so that a browser that trusts the certificate accepts each of them."""
     addresses: list[str] = []
-    with suppress(OSError), closing(RouteNetlink()) as netlink:  # a sandbox may forbid netlink
-        addresses = [entry.address for entry in netlink.addresses() if not entry.link_local]
+    with suppress(OSError):  # a sandbox may forbid netlink
+        addresses = [address for address in interface_addresses() if not ipaddress.ip_address(address).is_link_local]
     return dict.fromkeys(("127.0.0.1", "::1", *addresses))
 
 

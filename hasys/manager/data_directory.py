@@ -11,17 +11,20 @@ from hasys.manager.certificate import ensure_certificate
 from hasys.manager.protection.settings import check_active_node
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.portable import IS_WINDOWS, host
+from hasys.portable import files as portable_files
+from hasys.util.files import ensure_private_directory
 
 
 def default_data_directory() -> Path:
-    """Return a directory below /var/lib for root, and below the XDG data directory for other users.
+    """Return the machine's directory for an administrator, and one in the user's data directory for other users.
 
     Raises ``Refused`` on a node that has only a replica of a protected manager's directory.
     """
-    if os.geteuid() == 0:
+    if host.is_administrator():
         check_active_node()
-        return Path("/var/lib/hasys-manager")
-    return Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share") / "hasys-manager"
+        return host.MANAGER_DIR
+    return host.user_data_dir() / "hasys-manager"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +56,7 @@ class DataDirectory:
     def create(self) -> None:
         """Create the directory if necessary. Raises ``Refused`` if it cannot be created or is not writable."""
         try:
-            self.clusters_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+            portable_files.make_private_directory(self.clusters_dir)
         except OSError as error:
             raise Refused(
                 msg(
@@ -63,6 +66,8 @@ class DataDirectory:
                     error=error.strerror,
                 )
             ) from None
+        if IS_WINDOWS:  # Every user may create directories in ProgramData.
+            ensure_private_directory(self.path)
         if not os.access(self.path, os.W_OK):
             raise Refused(
                 msg(

@@ -6,6 +6,7 @@ import socket
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.portable import sockets
 
 
 def listen(address: str, port: int) -> socket.socket:
@@ -15,7 +16,7 @@ def listen(address: str, port: int) -> socket.socket:
     """
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
-    listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    sockets.allow_rebind(listener)
     try:
         listener.bind((address, port))
         listener.listen()  # clients that connect during startup wait instead of being refused

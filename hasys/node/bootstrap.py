@@ -17,11 +17,11 @@ from hasys.model.timing import PROFILES
 from hasys.node import systemd
 from hasys.node.arbiter_setting import ArbiterOptions, prepare_arbiter
 from hasys.node.cluster_config_directory_writer import start_command_without_systemd
-from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import ClusterPlan
 from hasys.node.join_server_launcher import invite_members
 from hasys.node.member_machine_verification import filter_local_addresses
 from hasys.node.systemd_unit_installer import install_service
+from hasys.portable.sockets import is_port_in_use
 from hasys.workflows.progress import ProgressCallback
 
 PROBE_TIMEOUT_SECONDS = 2.5

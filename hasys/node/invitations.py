@@ -6,7 +6,6 @@ hidden file next to it shows whether a join server is running.
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import time
@@ -17,6 +16,7 @@ from hasys.api.join.token import JOIN_PORT
 from hasys.linux.procfs import boot_id
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
+from hasys.portable import files as portable_files
 from hasys.util.files import replace_file
 
 MANAGER_SUFFIX = ".manager"
@@ -121,9 +121,9 @@ def acquire_server_lock(cluster_dir: Path) -> int | None:
 
     The lock is held for as long as any process has the descriptor open.
     """
-    fd = os.open(cluster_dir / _LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+    fd = portable_files.open_file(cluster_dir / _LOCK_FILE, os.O_RDWR | os.O_CREAT, follow_links=False)
     try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        portable_files.lock(fd)
     except BlockingIOError:
         os.close(fd)
         return None

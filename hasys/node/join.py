@@ -9,7 +9,7 @@ import secrets
 import shutil
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,11 +23,11 @@ from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node import paths as node_paths
-from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import api_endpoints
 from hasys.node.member_machine_verification import filter_local_addresses
-from hasys.node.shared_witness import installation
-from hasys.node.shared_witness.registry import explain_unshareable
+from hasys.node.shared_witness.registry import explain_unshareable, tcp_endpoints
+from hasys.portable import IS_WINDOWS
+from hasys.portable.sockets import is_port_in_use
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file, exclusive_lock, replace_file, sync_directory
 from hasys.workflows.progress import ProgressCallback
 
@@ -41,7 +41,15 @@ _STAGING_PREFIX = ".join-"
 class JoinAttempt:
     """Fetches and stores the member directory for one join token. An interrupted attempt can be resumed."""
 
-    def __init__(self, token: JoinToken, cluster_dir: Path | None, on_warning: ProgressCallback) -> None:
+    def __init__(
+        self,
+        token: JoinToken,
+        cluster_dir: Path | None,
+        on_warning: ProgressCallback,
+        find_witnesses: Callable[[], Sequence[NodeConfig]] = tuple,
+    ) -> None:
+        """``find_witnesses`` returns the witnesses on this machine with which a new one can share its ports."""
+        self._find_witnesses = find_witnesses
         self._token, self._cluster_dir, self._on_warning = token, cluster_dir, on_warning
         self._token_id = hashlib.sha256(f"hasys join {token.secret}".encode()).hexdigest()[:16]
         self._client_id = secrets.token_hex(16)
@@ -124,7 +132,7 @@ class JoinAttempt:
                     skew=_format_clock_skew(skew),
                 )
             )
-        cluster_dir, witnesses = self._cluster_dir_for(introduction), installation.local_witnesses()
+        cluster_dir, witnesses = self._cluster_dir_for(introduction), self._find_witnesses()
         for directory in (cluster_dir / introduction.member, cluster_dir / "client"):
             if not directory.exists() or _is_from_unfinished_attempt(directory):
                 continue
@@ -197,7 +205,16 @@ class JoinAttempt:
         for name, text in files.items():
             create_and_sync_file(staging_dir / name, text, 0o600 if name.endswith((".key", ".secret")) else PUBLIC_MODE)
         config = load(staging_dir / introduction.member)
-        _prepare_for_other_witnesses(introduction, config)
+        if IS_WINDOWS and config.me.role != "Witness":
+            raise Refused(
+                msg(
+                    "join.node_on_windows",
+                    "this token is for the node {member}, but Windows can only be a witness; nothing was saved, and "
+                    "the token is still valid",
+                    member=introduction.member,
+                )
+            )
+        _prepare_for_other_witnesses(introduction, config, self._find_witnesses())
         if "client/client.yaml" not in files:
             create_and_sync_file(
                 staging_dir / "client" / "client.yaml", _render_read_only_client_config(config), PUBLIC_MODE
@@ -218,7 +235,7 @@ class JoinAttempt:
 
 def _check_ports_free(introduction: JoinOffer, shareable: Sequence[NodeConfig] = ()) -> None:
     """Raise :class:`Refused` if a port of the new member is in use, unless it is one of a ``shareable`` witness."""
-    shared = {port for witness in shareable for port in installation.tcp_endpoints(witness)}
+    shared = {port for witness in shareable for port in tcp_endpoints(witness)}
     wanted = [(address, port) for address in introduction.addresses for port in introduction.ports]
     if ports_in_use := [endpoint(*port) for port in wanted if port not in shared and is_port_in_use(*port)]:
         raise Refused(
@@ -230,9 +247,9 @@ def _check_ports_free(introduction: JoinOffer, shareable: Sequence[NodeConfig] =
         )
 
 
-def _prepare_for_other_witnesses(introduction: JoinOffer, config: NodeConfig) -> None:
+def _prepare_for_other_witnesses(introduction: JoinOffer, config: NodeConfig, witnesses: Sequence[NodeConfig]) -> None:
     """Make a staged member fit beside this machine's witnesses. Its role is not known before its files have arrived."""
-    if not (witnesses := installation.local_witnesses()):
+    if not witnesses:
         return
     if explain_unshareable(config):
         _check_ports_free(introduction)

@@ -12,7 +12,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT, SETTINGS_FILE
 from hasys.node import systemd, unit_files
-from hasys.node.systemd_unit_installer import UNIT_DIR
+from hasys.node.systemd import UNIT_DIR
 from hasys.workflows.progress import ProgressCallback
 
 

@@ -20,9 +20,9 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.linux.netlink import RouteNetlink
-from hasys.linux.procfs import boot_id
 from hasys.model.coded_messages import msg
+from hasys.portable.host import boot_id
+from hasys.portable.sockets import interface_addresses
 from hasys.util.files import replace_file
 
 POLL_SECONDS = 0.5
@@ -37,13 +37,12 @@ It is in the run directory, so that a copy of the member directory does not incl
 def filter_local_addresses(addresses: Iterable[str]) -> list[str]:
     """Return those of ``addresses`` that are on an interface of this machine, whether or not they are ready.
 
-    The addresses are read through netlink. A successful bind proves nothing, because ``ip_nonlocal_bind`` allows
+    The addresses are read from the interfaces. A successful bind proves nothing, because ``ip_nonlocal_bind`` allows
     binding any address.
     """
     parsed = {address: ipaddress.ip_address(address.partition("%")[0]) for address in addresses}
     try:
-        with contextlib.closing(RouteNetlink()) as route:
-            local = {ipaddress.ip_address(entry.address) for entry in route.addresses()}
+        local = set(map(ipaddress.ip_address, interface_addresses()))
     except OSError:  # A container may forbid netlink; fall back to binding.
         return [address for address in parsed if _can_bind(address)]
     return [address for address, value in parsed.items() if value in local or value.is_loopback]

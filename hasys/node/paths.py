@@ -1,8 +1,8 @@
-"""Standard locations on a node. Every command loads this module, so it imports nothing from hasys."""
+"""Standard locations on a node. Every command loads this module, so it imports little."""
 
 from __future__ import annotations
 
-from pathlib import Path
+from hasys.portable import host
 
-CLUSTERS_DIR = Path("/etc/hasys")
+CLUSTERS_DIR = host.CLUSTERS_DIR
 """Each cluster of this machine has its cluster directory below this one, as ``/etc/hasys/CLUSTER``."""

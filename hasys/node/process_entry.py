@@ -10,6 +10,7 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused, HasysError
+from hasys.portable import IS_WINDOWS, needs_linux
 from hasys.util.role_lock import RoleLock
 
 _ROLES_NEEDING_ADDRESS = ("store", "agent")
@@ -29,6 +30,8 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
 
     An unexpected error is logged with its traceback.
     """
+    if IS_WINDOWS and config.me.role != "Witness":
+        raise needs_linux(config.name)
     RoleLock(config.run_dir, role).acquire()
     if role in _ROLES_NEEDING_ADDRESS:
         from hasys.model import key_generation  # It loads OpenSSL, which the supervisor does not need.

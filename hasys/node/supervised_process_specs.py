@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 from pathlib import Path
 
 from hasys.config import NodeConfig
@@ -10,7 +11,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.linux import cgroup
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.node.process_entry import hasys_command
+from hasys.node.process_entry import hasys_command, run_core_role
 
 
 def member_roles(config: NodeConfig) -> tuple[str, ...]:
@@ -56,6 +57,9 @@ def supervise_witness(path: Path) -> int:
 
 def supervise(config: NodeConfig) -> int:
     """Run the member's processes under a supervisor, and return its exit status."""
+    if sys.platform == "win32":  # A witness has only the store, and its Windows service restarts it.
+        run_core_role("store", config.path)
+        return 0
     from hasys.node.supervisor import RoleSpec, Supervisor, SupervisorConfig
 
     names = member_roles(config)

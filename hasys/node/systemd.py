@@ -11,6 +11,7 @@ from hasys.model.errors import Refused, TimedOut
 
 RUNTIME_DIR = Path("/run/systemd/system")
 """This directory exists while systemd is the init system. See sd_booted(3)."""
+UNIT_DIR = Path("/etc/systemd/system")
 TIMEOUT_SECONDS = 90.0
 """The default time limit for a ``systemctl`` call, within which a started node must be serving."""
 

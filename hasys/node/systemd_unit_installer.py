@@ -23,7 +23,7 @@ from hasys.node.shared_witness.registry import Registry
 from hasys.node.supervised_process_specs import member_roles
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
-UNIT_DIR = Path("/etc/systemd/system")
+UNIT_DIR = systemd.UNIT_DIR
 HAND_OVER_TIMEOUT_SECONDS = 3700.0
 """How long a stopping node waits for its groups to move: the longest possible stop timeout plus a margin."""
 _COMMAND_FILES_ROLE = "command-files"

@@ -18,6 +18,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.node_jobs import JOB_COMMAND
 from hasys.node import jobs
+from hasys.portable import IS_WINDOWS, needs_linux
 from hasys.store.witness_jobs import is_pending_job_step
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -33,6 +34,8 @@ async def run(config: NodeConfig, name: str) -> None:
         step, job_id = (*arguments, "", "")[:2]
         result = pb.RunResult(exited=True)
         try:
+            if IS_WINDOWS:
+                raise needs_linux("hasys rolling")
             result.output = await asyncio.to_thread(jobs.run_step, config, step, job_id, arguments[3:])
         except Refused as error:
             result.exit_code, result.output = 1, str(error)

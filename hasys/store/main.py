@@ -10,8 +10,6 @@ import asyncio
 import contextlib
 import gc
 import logging
-import resource
-import signal
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 
@@ -26,12 +24,12 @@ from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.lease.policy_change import PolicyRecord
 from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.linux import memory_lock
-from hasys.linux.priority import raise_priority
 from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.model.log_format import log_to_stderr
 from hasys.model.timing import Timing, format_seconds
+from hasys.portable import IS_WINDOWS, server
 from hasys.store import cluster_and_node_object_updates, cluster_policy, peer_replacement
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.etcd.engine import EtcdEngine
@@ -106,7 +104,7 @@ class Store:
         self.controllers.set_authorizer(self.api.operation_denial_reason)
         self.leadership = ReachabilityMonitor(
             config.name, self.engine, self.leases.probes, lambda: self.directory.members,
-            may_transfer=lambda: not self._policy.mode.policy, prefer_nodes=is_shared,
+            may_transfer=lambda: not self._policy.mode.policy, prefer_nodes=is_shared or IS_WINDOWS,
             get_serving=lambda: {group.node for group in self.assigned().groups.values()},
             get_primary_site=lambda: self.machine.primary_site,
         )  # fmt: skip
@@ -295,11 +293,9 @@ async def run_components(store: Store, stop: asyncio.Event) -> None:
 
 async def _serve_until_signal(config: NodeConfig) -> None:
     stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
     gc.collect()
     gc.freeze()  # imported objects live forever, so collections can skip them
-    for signum in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(signum, stop.set)
+    server.on_stop_signal(stop.set)
     await serve(config, stop)
     log.info("stopped")
 
@@ -307,17 +303,14 @@ async def _serve_until_signal(config: NodeConfig) -> None:
 def run(config: NodeConfig) -> None:
     """Run the store process. If a component fails, log one line and exit with status 1."""
     log_to_stderr(config.log.format, "store", config.name)
-    raise_priority()
-    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # a large cluster has a connection per node
     try:
-        memory_lock.lock(on_fault=True)
+        server.reserve_resources()
     except OSError as e:
         log.info("memory not locked (%s): this store may respond slowly under memory pressure", e.strerror)
     gc.set_threshold(GC_THRESHOLD, 10, 10)
     failed: list[BaseException] = []
     try:
-        asyncio.run(_serve_until_signal(config))
+        server.run_event_loop(_serve_until_signal(config))
     except* HasysError as errors:
         failed = leaf_exceptions(errors)
     if failed:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from hasys.config import NodeConfig
 from hasys.model.node_jobs import is_job_command
+from hasys.portable.server import run_child
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 
@@ -51,10 +52,6 @@ class WitnessJobRunner:
 
     async def _run_step(self, name: str) -> None:
         try:
-            process = await asyncio.create_subprocess_exec(
-                *HELPER_COMMAND, str(self._config.path), name, stdin=asyncio.subprocess.DEVNULL
-            )
+            await run_child((*HELPER_COMMAND, str(self._config.path), name))
         except OSError as error:
             log.warning("cannot run %s: %s", name, error)
-        else:
-            await process.wait()

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import stat
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -14,6 +14,10 @@ from hasys.linux import syscalls
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.text_file_decoding import decode
+from hasys.portable import files as portable_files
+
+if sys.platform == "win32":
+    from hasys.portable.windows import security
 
 PUBLIC_MODE = 0o644
 """The mode of a world-readable file."""
@@ -57,7 +61,7 @@ def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
             staged[temporary] = path
             create_and_sync_file(temporary, content, mode)
         for temporary, path in staged.items():
-            temporary.replace(path)
+            portable_files.replace(temporary, path)
     except OSError:
         for temporary in staged:  # free the space, as the disk may be full
             with suppress(OSError):
@@ -69,9 +73,9 @@ def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
 
 def create_and_sync_file(path: Path, content: bytes | str, mode: int = 0o600) -> None:
     """Create a file that has ``mode`` from the start, and write and sync its content. May raise ``OSError``."""
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+    descriptor = portable_files.open_file(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     with open(descriptor, "wb") as file:  # unlike os.write, this writes everything or raises
-        os.fchmod(descriptor, mode)
+        portable_files.set_mode(descriptor, mode)
         file.write(content.encode() if isinstance(content, str) else content)
         file.flush()
         os.fsync(descriptor)
@@ -91,20 +95,16 @@ def memory_file(content: bytes) -> Iterator[BinaryIO]:
 
 def sync_directory(directory: Path) -> None:
     """Sync a directory, so that every rename in it survives a power failure."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    portable_files.sync_directory(directory)
 
 
 @contextmanager
 def exclusive_lock(path: Path, busy_message: str) -> Iterator[None]:
     """Hold an exclusive lock on a file or directory. Raise :class:`Refused` with ``busy_message`` if it is taken."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    descriptor = portable_files.open_for_lock(path)
     try:
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            portable_files.lock(descriptor)
         except BlockingIOError:
             raise Refused(busy_message) from None
         yield
@@ -115,9 +115,9 @@ def exclusive_lock(path: Path, busy_message: str) -> Iterator[None]:
 @contextmanager
 def lock_directory(directory: Path) -> Iterator[None]:
     """Hold an exclusive lock on a directory, waiting until it is free. May raise ``OSError``."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    descriptor = portable_files.open_for_lock(directory)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        portable_files.lock(descriptor, wait=True)
         yield
     finally:
         os.close(descriptor)
@@ -127,6 +127,9 @@ def check_private(file: Path) -> None:
     """Raise :class:`ConfigRefused` if other users can access a secret file, as ssh does, or ``OSError`` if it is
     missing.
     """
+    if sys.platform == "win32":
+        security.check_private_file(file)
+        return
     mode = file.stat().st_mode
     if mode & (stat.S_IRWXG | stat.S_IRWXO):
         raise ConfigRefused(
@@ -154,6 +157,10 @@ def ensure_private_directory(path: Path) -> None:
     Raise :class:`ConfigRefused` if another user could have prepared it, which means that it is a symbolic link, belongs
     to another user, or is writable by others.
     """
+    if sys.platform == "win32":
+        portable_files.make_private_directory(path)
+        security.check_own_directory(path)
+        return
     for parent in reversed(path.parents):
         if not parent.exists():
             parent.mkdir(mode=0o755, exist_ok=True)

@@ -7,7 +7,6 @@ or guards at the same time.
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 from dataclasses import dataclass
@@ -16,6 +15,8 @@ from pathlib import Path
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.portable import files as portable_files
+from hasys.portable import host
 from hasys.util.files import ensure_private_directory
 
 
@@ -34,7 +35,7 @@ class ProcessIdentity:
     @classmethod
     def of_live_process(cls, pid: int) -> ProcessIdentity | None:
         """Return the identity of the live process with this PID, or None. A zombie does not count as live."""
-        start_time = procfs.started_at(pid)
+        start_time = host.process_start_time(pid)
         return None if start_time is None else cls(pid, start_time)
 
     @classmethod
@@ -72,9 +73,9 @@ class RoleLock:
     def acquire(self) -> None:
         """Take the role until this process ends. Raise :class:`AlreadyRunning` if another process has it."""
         ensure_private_directory(self.path.parent)
-        descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o644)
+        descriptor = portable_files.open_file(self.path, os.O_RDWR | os.O_CREAT, 0o644, follow_links=False)
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            portable_files.lock(descriptor)
         except BlockingIOError:
             os.close(descriptor)
             holder = self.holder()
@@ -92,7 +93,7 @@ class RoleLock:
         assert identity is not None
         record = {"pid": identity.pid, "startTime": identity.start_time, "starts": self.read_acquisition_count() + 1}
         os.ftruncate(descriptor, 0)
-        os.pwrite(descriptor, json.dumps(record).encode() + b"\n", 0)
+        portable_files.write_at(descriptor, json.dumps(record).encode() + b"\n", 0)
         self._descriptor = descriptor
 
     def release(self) -> None:
@@ -129,11 +130,11 @@ class RoleLock:
 
     def is_held(self) -> bool:
         try:
-            descriptor = os.open(self.path, os.O_RDWR | os.O_CLOEXEC)
+            descriptor = portable_files.open_file(self.path, os.O_RDWR)
         except FileNotFoundError:
             return False
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            portable_files.lock(descriptor)
         except BlockingIOError:
             return True
         else:

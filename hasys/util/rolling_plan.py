@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,6 +10,7 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
+from hasys.portable import files as portable_files
 from hasys.util import dataclass_json
 from hasys.util.files import replace_file
 
@@ -80,13 +80,13 @@ class PlanFile:
         """Exclude other runs on this machine. Raises :class:`RunInProgress` if one is in progress."""
         with self.path.with_suffix(".lock").open("w") as file:
             try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                portable_files.lock(file.fileno())
             except BlockingIOError:
                 raise RunInProgress(
                     msg("cli_rolling.in_progress", "a run is in progress on this machine; see 'hasys rolling --status'")
                 ) from None
             # An flock can be tested only by taking it, which would refuse a run that starts at the same moment.
-            fcntl.lockf(file, fcntl.LOCK_EX)
+            os.lockf(file.fileno(), os.F_LOCK, 0)
             yield
 
     def is_locked(self) -> bool:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from hasys.portable import files as portable_files
 from hasys.util.files import sync_directory
 
 
@@ -18,13 +18,12 @@ def staged_settings_directory(directory: Path) -> Iterator[Path]:
 
     A running manager therefore never sees incomplete settings.
     """
-    directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    portable_files.make_private_directory(directory.parent)
     staging = Path(tempfile.mkdtemp(prefix=".join-", dir=directory.parent))
     try:
         yield staging
-        owner = directory.parent.stat()  # root may enroll a manager that runs as another user
         for path in (staging, *staging.iterdir()):
-            os.chown(path, owner.st_uid, owner.st_gid)
+            portable_files.copy_owner(directory.parent, path)  # root may enroll a manager that runs as another user
         sync_directory(staging)
         staging.rename(directory)
         sync_directory(directory.parent)

@@ -18,6 +18,7 @@ LONG_RUNNING_PACKAGES = (
     "model",
     "monitors",
     "placement",
+    "portable",
     "reconciler",
     "resources",
     "store",

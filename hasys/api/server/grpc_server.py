@@ -54,6 +54,7 @@ from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable
 from hasys.model.network_faults import LostTraffic, PathFault
+from hasys.portable import sockets
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.node_watches import NodeWatches
@@ -431,7 +432,7 @@ def is_local_address(address: str, port: int) -> bool:
     """Return whether this machine has the address. Raise ``Refused`` if it does but the port is in use."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sockets.allow_rebind(probe)
         try:
             probe.bind((address, port))
             probe.listen(1)

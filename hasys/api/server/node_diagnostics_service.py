@@ -27,6 +27,7 @@ from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
+from hasys.portable import IS_WINDOWS
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2 as api
@@ -212,6 +213,15 @@ class NodesService:
         """Run ``hasys.node.diagnostics_helper`` for the duration of the context. With ``with_stdin``, its input is a
         pipe.
         """
+        if IS_WINDOWS:
+            raise Refused(
+                msg(
+                    "api.diagnostics_on_windows",
+                    "{node} runs on Windows and provides no log or inventory; read service.log in {path} there",
+                    node=self._config.name,
+                    path=self._config.path.parent,
+                )
+            )
         devnull, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
         child = await asyncio.create_subprocess_exec(
             *HELPER_COMMAND, *args, stdin=pipe if with_stdin else devnull, stdout=pipe, stderr=devnull

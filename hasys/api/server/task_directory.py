@@ -6,7 +6,6 @@ it when the command has ended. All functions block and may raise ``OSError``.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import time
@@ -18,6 +17,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.task_states import EXPIRED, INTERRUPTED, RUNNING, UNFINISHED, WAITING
+from hasys.portable import files as portable_files
 from hasys.util.files import create_and_sync_file, ensure_private_directory, replace_file, sync_directory
 from hasys.v1 import api_pb2 as api
 
@@ -99,7 +99,7 @@ class TaskDirectory:
     def claim(self) -> Iterator[None]:
         """Mark the task as being run by this process. Raise ``FileExistsError`` if it has been run before."""
         with self._lock_file.open("rb") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
+            portable_files.lock(lock.fileno(), wait=True)
             create_and_sync_file(self._runner_marker, b"")
             sync_directory(self.path)
             yield
@@ -111,7 +111,7 @@ class TaskDirectory:
     def _is_locked(self) -> bool:
         with self._lock_file.open("rb") as lock:
             try:
-                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                portable_files.lock(lock.fileno(), shared=True)
             except BlockingIOError:
                 return True
         return False

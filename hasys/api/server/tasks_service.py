@@ -28,6 +28,7 @@ from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.task_states import CANCELLED, RUNNING, UNFINISHED, WAITING, describe_not_waiting
+from hasys.portable import IS_WINDOWS
 from hasys.v1 import api_pb2 as api
 
 log = logging.getLogger("hasys.tasks")
@@ -194,7 +195,7 @@ class TasksService:
         return directory, task
 
     def _submit(self, task: api.Task) -> api.Task:
-        if self._is_shared or not self._client_settings.exists():
+        if self._is_shared or IS_WINDOWS or not self._client_settings.exists():
             raise Refused(
                 msg(
                     "task.no_administrator_settings",

@@ -50,7 +50,7 @@ def join(token: str | None, home: Path | None, no_ca: bool) -> None:
                 "only root can install the service of a node; run this command as root or with sudo",
             )
         )
-    config = JoinAttempt(parsed_token, home, warn).run()
+    config = JoinAttempt(parsed_token, home, warn, installation.local_witnesses).run()
     _report_router(config)
     if not no_ca and config.me.is_administration_server and find_local_ca(config) is None:
         _copy_ca_key(config, parsed_token.address)

@@ -14,6 +14,8 @@ from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import msg
 from hasys.node.manager_systemd_units import SandboxedService
+from hasys.node.windows_services import WindowsService
+from hasys.portable import IS_WINDOWS, needs_linux
 
 MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: web interface")
 _data_option = click.option(
@@ -76,10 +78,17 @@ def install(
         )
     if ceiling and (remove or not start):
         raise click.UsageError(msg("cli_manager.ceiling_needs_start", "--ceiling can only be used with --start"))
+    options = ["--listen", listen, *(["--proxy", proxy] if proxy else [])]
+    if IS_WINDOWS:
+        if ceiling:
+            raise needs_linux("--ceiling")
+        if certificate and key:
+            options += ["--certificate", str(certificate.absolute()), "--key", str(key.absolute())]
+        _install_on_windows(options, listen, start=start, remove=remove)
+        return
     if remove:
         MANAGER_SERVICE.remove(echo)
         return
-    options = ["--listen", listen, *(["--proxy", proxy] if proxy else [])]
     arguments = ["manager", "run", "--data", "/var/lib/hasys-manager", *options]
     # Symbolic links are not resolved, because tools such as Certbot point them to new files at each renewal.
     tls_files = (certificate.absolute(), key.absolute()) if certificate and key else None
@@ -98,6 +107,21 @@ def install(
     if enrollment is not None:
         enrollment.apply(data_dir.clusters_dir)
     _print_login_link(data_dir, "", "")
+
+
+def _install_on_windows(options: list[str], listen: str, *, start: bool, remove: bool) -> None:
+    if not (port := listen.rpartition(":")[2]).isdecimal():
+        raise click.BadParameter(
+            msg("cli_manager.invalid_listen", "expected ADDRESS:PORT, such as 0.0.0.0:7443"), param_hint="--listen"
+        )
+    service = WindowsService.of_manager(options, int(port))
+    if remove:
+        service.remove(echo)
+    elif start:
+        service.start(echo)
+        echo(msg("cli_manager.link_after_start", "To create the first administrator, run: hasys manager link"))
+    else:
+        click.echo(service.command_line())
 
 
 @click.command()

@@ -13,6 +13,7 @@ import re
 import signal
 import stat
 import struct
+import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -26,8 +27,9 @@ PROC = Path("/proc")
 _AT_FDCWD, _AT_STATX_DONT_SYNC, _STATX_MNT_ID = -100, 0x4000, 0x1000
 _MODE, _RDEV, _DEV, _MNT_ID = 28, 128, 136, 144
 """The offsets of these fields in ``struct statx`` (linux/stat.h)."""
-_SIGKILL_PENDING = 1 << (signal.SIGKILL - 1)
-_libc = ctypes.CDLL(None, use_errno=True)
+if sys.platform != "win32":  # Commands that also run on Windows import this module.
+    _SIGKILL_PENDING = 1 << (signal.SIGKILL - 1)
+    _libc = ctypes.CDLL(None, use_errno=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,11 +5,9 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import ctypes.util
-import errno
 import os
 import platform
 import re
-import socket
 import statistics
 import sys
 import tempfile
@@ -29,6 +27,7 @@ from hasys.model.timing import format_seconds
 from hasys.node import systemd
 from hasys.node.doctor import software_versions
 from hasys.node.member_machine_verification import describe_wrong_machine, filter_local_addresses
+from hasys.portable.sockets import is_port_in_use
 from hasys.util.certificate_validity import days_left, is_clock_behind, read_validity, wrong_clock_message
 from hasys.util.install_hints import install_command
 
@@ -588,18 +587,6 @@ def check_arbiter_disk(slot: ArbiterSlot, lock_lifetime: float) -> Finding:
             ),
         )
     return Finding(GOOD, check, detail)
-
-
-def is_port_in_use(address: str, port: int) -> bool:
-    """Return whether another program is listening on the address and port."""
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    try:
-        with socket.socket(family, socket.SOCK_STREAM) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            probe.bind((address, port))
-    except OSError as error:
-        return error.errno == errno.EADDRINUSE
-    return False
 
 
 def is_program_running(program: str, *, in_groups: bool = True) -> bool:

@@ -13,16 +13,10 @@ from hasys.node import post_upgrade_process_restarter as restarter
 from hasys.node import systemd, systemd_unit_installer
 from hasys.node.shared_witness import registry as states
 from hasys.node.shared_witness import service
-from hasys.node.shared_witness.registry import Registry, explain_unshareable
+from hasys.node.shared_witness.registry import Registry, explain_unshareable, tcp_endpoints
 from hasys.workflows.progress import ProgressCallback
 
 _POLL_SECONDS = 1.0
-
-Endpoints = set[tuple[str, int]]
-
-
-def tcp_endpoints(config: NodeConfig) -> Endpoints:
-    return {(address, port) for address in config.me.addresses for port in (config.me.api_port, config.me.raft_port)}
 
 
 def _separate_witnesses(unit_dir: Path) -> list[NodeConfig]:

@@ -188,3 +188,8 @@ def refuse_if_shared(config: NodeConfig) -> None:
                 node=config.name,
             )
         )
+
+
+def tcp_endpoints(config: NodeConfig) -> set[tuple[str, int]]:
+    """Return the addresses and TCP ports on which a witness listens."""
+    return {(address, port) for address in config.me.addresses for port in (config.me.api_port, config.me.raft_port)}

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from hasys.lease.wire import MAX_DATAGRAM_BYTES
+from hasys.portable import sockets
 from hasys.store.shared_ports import SharedPorts
 
 log = logging.getLogger(__name__)
@@ -26,8 +27,6 @@ The leader of a large cluster also has long event loop iterations.
 
 RECEIVE_BUFFER_BYTES = 2 * 1024 * 1024
 """Size of each socket's receive buffer. It is large so that a burst of garbage does not displace keep-alives."""
-_RCVBUFFORCE = 33  # SO_RCVBUFFORCE, socket(7)
-_FREEBIND = 15  # IP_FREEBIND, ip(7): allows binding an address before its interface is up
 
 Route = tuple[socket.socket, tuple[Any, ...]]
 """The local socket and the peer's address as ``recvfrom`` returned it."""
@@ -124,19 +123,13 @@ class DatagramSockets:
 def bind_socket(address: str, port: int) -> socket.socket:
     """Return a non-blocking UDP socket with a large receive buffer, bound to the address. Raises ``OSError``."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    sock = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    sock = socket.socket(family, socket.SOCK_DGRAM)
     try:
-        sock.setsockopt(socket.SOL_IP, _FREEBIND, 1)
-        _enlarge_buffer(sock)
+        sock.setblocking(False)
+        sockets.allow_absent_address(sock)
+        sockets.set_receive_buffer(sock, RECEIVE_BUFFER_BYTES)
         sock.bind((address, port))
     except OSError:
         sock.close()
         raise
     return sock
-
-
-def _enlarge_buffer(sock: socket.socket) -> None:
-    try:
-        sock.setsockopt(socket.SOL_SOCKET, _RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
-    except PermissionError:  # not root: take as much as the system allows
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)

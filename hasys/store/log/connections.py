@@ -23,6 +23,7 @@ from google.protobuf.message import DecodeError
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
+from hasys.portable import sockets
 from hasys.util.certificate_validity import is_clock_behind, read_key_generation, wrong_clock_message
 from hasys.util.files import signature
 from hasys.util.tls import NotANodeCertificate, cluster_protocol, node_name, tls_context
@@ -45,11 +46,7 @@ USER_TIMEOUT_MS = 3000
 KEEPALIVE_SECONDS = 1
 """Interval between TCP keep-alive probes."""
 MAX_UNSENT_BYTES = 64 * 1024
-TCP_NOTSENT_LOWAT = 25
-"""A Linux socket option that Python lacks if it was built with older headers."""
 PROTOCOL_VERSION = 1
-_RETRANSMITS_OFFSET = 2
-"""Offset of ``tcpi_retransmits``, the timeouts since the last acknowledgement, in ``struct tcp_info`` (linux/tcp.h)."""
 _VALIDITY_ERRORS = {
     9: msg(
         "store_transport.peer_certificate_not_yet_valid",
@@ -212,8 +209,7 @@ def set_socket_options(transport: asyncio.BaseTransport) -> None:
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_SECONDS)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_SECONDS)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USER_TIMEOUT_MS)
-    sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
+    sockets.limit_unacknowledged_data(sock, timeout_ms=USER_TIMEOUT_MS, unsent_bytes=MAX_UNSENT_BYTES)
 
 
 class Sender(asyncio.Protocol):
@@ -281,9 +277,7 @@ class Sender(asyncio.Protocol):
         if sock is None or sock.family not in (socket.AF_INET, socket.AF_INET6):
             return False
         with suppress(OSError):
-            return bool(
-                sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _RETRANSMITS_OFFSET + 1)[_RETRANSMITS_OFFSET]
-            )
+            return sockets.is_retransmitting(sock)
         return True
 
     def pause_writing(self) -> None:

@@ -6,11 +6,10 @@ Each operation documents what it guarantees after a power failure, and the journ
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
-import stat
 from pathlib import Path
 
+from hasys.portable import files as portable_files
 from hasys.util.files import sync_directory
 
 LOCK_FILE = "lock"
@@ -27,9 +26,8 @@ class LogDirectory:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._fds: dict[str, int] = {}
-        path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        if path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
-            path.chmod(0o700)
+        portable_files.make_private_directory(path)
+        portable_files.restrict_directory(path)
 
     def read(self, name: str) -> bytes | None:
         """Return the whole file, or None if it does not exist."""
@@ -41,7 +39,7 @@ class LogDirectory:
     def create(self, name: str, data: bytes) -> None:
         """Create or truncate a file and write ``data``. Nothing is durable before :meth:`sync`."""
         self._close_file(name)
-        fd = os.open(self._path / name, os.O_CREAT | os.O_TRUNC | os.O_WRONLY | os.O_CLOEXEC, 0o600)
+        fd = portable_files.open_file(self._path / name, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600)
         self._fds[name] = fd
         _write_all(fd, data)
 
@@ -51,7 +49,7 @@ class LogDirectory:
         """
         fd = self._fds.get(name)
         if fd is None:
-            fd = self._fds[name] = os.open(self._path / name, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
+            fd = self._fds[name] = portable_files.open_file(self._path / name, os.O_WRONLY | os.O_APPEND)
         _write_all(fd, data)
 
     def overwrite(self, name: str, offset: int, data: bytes) -> None:
@@ -62,18 +60,18 @@ class LogDirectory:
         """
         fd = self._fds.get(name)
         if fd is None:
-            fd = self._fds[name] = os.open(self._path / name, os.O_WRONLY | os.O_CLOEXEC)
-        if os.pwrite(fd, data, offset) != len(data):
+            fd = self._fds[name] = portable_files.open_file(self._path / name, os.O_WRONLY)
+        if portable_files.write_at(fd, data, offset) != len(data):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     def sync(self, name: str) -> None:
         """Make the contents of the file durable."""
-        os.fdatasync(self._fds[name])
+        portable_files.sync_data(self._fds[name])
 
     def rename(self, old: str, new: str) -> None:
         """Rename a file atomically. Until :meth:`sync_directory`, either name may exist after a power failure."""
-        os.replace(self._path / old, self._path / new)
         self._close_file(new)
+        portable_files.replace(self._path / old, self._path / new)
         if old in self._fds:
             self._fds[new] = self._fds.pop(old)
 
@@ -89,9 +87,9 @@ class LogDirectory:
 
     def try_lock(self) -> bool:
         """Lock the directory for this process until :meth:`close`. Return False if another process holds the lock."""
-        fd = os.open(self._path / LOCK_FILE, os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
+        fd = portable_files.open_file(self._path / LOCK_FILE, os.O_CREAT | os.O_RDWR, 0o600)
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            portable_files.lock(fd)
         except BlockingIOError:
             os.close(fd)
             return False
@@ -105,7 +103,7 @@ class LogDirectory:
             with path.open("wb") as file:
                 file.write(bytes(MIN_FREE_BYTES))
                 file.flush()
-                os.fdatasync(file.fileno())
+                portable_files.sync_data(file.fileno())
         finally:
             path.unlink(missing_ok=True)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import socket
 from collections import Counter
@@ -11,6 +12,7 @@ from weakref import WeakSet
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.portable import sockets
 from hasys.store.log.connections import PeerRejected, Receiver, TlsContexts
 
 log = logging.getLogger(__name__)
@@ -25,8 +27,6 @@ REFUSAL_LOG_SECONDS = 1.0
 BACKLOG = 64
 ACCEPT_RETRY_SECONDS = 1.0
 """Delay before accepting again after the system ran out of file descriptors or memory."""
-IP_FREEBIND, IPV6_FREEBIND = 15, 78
-"""Linux socket options that allow listening on an address before an interface has it."""
 
 
 class ListenError(HasysError):
@@ -62,17 +62,19 @@ class ConnectionAcceptor:
         """The number of connections that were closed because they were not from a member or sent no valid frames."""
 
     def listen(self, address: str, port: int) -> None:
-        """Start listening on the address. Raises :class:`ListenError`."""
-        v6 = ":" in address
-        sock = socket.socket(socket.AF_INET6 if v6 else socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        """Start listening on the address, or as soon as this machine has it. Raises :class:`ListenError`."""
+        sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
         try:
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            level, option = (socket.IPPROTO_IPV6, IPV6_FREEBIND) if v6 else (socket.IPPROTO_IP, IP_FREEBIND)
-            sock.setsockopt(level, option, 1)
+            sock.setblocking(False)
+            sockets.allow_rebind(sock)
+            sockets.allow_absent_address(sock)
             sock.bind((address, port))
             sock.listen(BACKLOG)
         except OSError as e:
             sock.close()
+            if e.errno == errno.EADDRNOTAVAIL and not sockets.CAN_BIND_ABSENT_ADDRESS:
+                asyncio.get_running_loop().call_later(ACCEPT_RETRY_SECONDS, self._listen_again, address, port)
+                return
             raise ListenError(
                 msg(
                     "store_transport.listen_failed",
@@ -84,6 +86,13 @@ class ConnectionAcceptor:
             ) from e
         self._sockets.append(sock)
         self._start_accepting(sock)
+
+    def _listen_again(self, address: str, port: int) -> None:
+        try:
+            if not self._closed:
+                self.listen(address, port)
+        except ListenError as error:
+            log.error("%s", error)
 
     def close(self) -> None:
         self._closed = True

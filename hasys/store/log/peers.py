@@ -7,6 +7,7 @@ import socket
 from dataclasses import dataclass, field
 
 from hasys.config import Member
+from hasys.portable import sockets
 from hasys.store.log.connections import Receiver, Sender
 
 MAX_SEGMENT_BYTES = 1280 - 40 - 20
@@ -61,7 +62,7 @@ async def open_socket(address: str, port: int) -> socket.socket:
     sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
     try:
         sock.setblocking(False)
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MAX_SEGMENT_BYTES)
+        sockets.limit_segment_size(sock, MAX_SEGMENT_BYTES)
         await asyncio.get_running_loop().sock_connect(sock, (address, port))
     except BaseException:
         sock.close()

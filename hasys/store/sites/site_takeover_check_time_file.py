@@ -7,12 +7,12 @@ the only surviving site would wait for the other sites, which are down, and its 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 from hasys.linux import procfs
+from hasys.portable import host
 from hasys.util.files import replace_file
 
 WRITE_INTERVAL_SECONDS = 30.0
@@ -28,7 +28,7 @@ class TakeoverCheck:
 
     def record(self, age: float = 0.0) -> None:
         """Record that no other site had taken over ``age`` seconds ago. Raises ``OSError``."""
-        replace_file(self._path, f"{procfs.boot_id()} {_now() - age:.1f}\n".encode())
+        replace_file(self._path, f"{host.boot_id()} {_now() - age:.1f}\n".encode())
 
     def delete_record(self) -> None:
         """Delete the record, because another site has taken over."""
@@ -38,7 +38,7 @@ class TakeoverCheck:
         """Return the seconds since the recorded check, or None if none was recorded since the machine booted."""
         boot_id, _, checked_at = procfs.read_value(self._path).partition(" ")
         try:
-            return max(0.0, _now() - float(checked_at)) if boot_id == procfs.boot_id() else None
+            return max(0.0, _now() - float(checked_at)) if boot_id == host.boot_id() else None
         except ValueError:
             return None
 
@@ -59,4 +59,4 @@ class TakeoverCheck:
 
 def _now() -> float:
     """Return the time on a clock that keeps running while the machine is suspended."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return host.seconds_since_boot()

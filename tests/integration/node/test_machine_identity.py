@@ -78,7 +78,7 @@ def test_addresses_are_probed_when_netlink_is_denied(monkeypatch: pytest.MonkeyP
     def refused() -> None:
         raise PermissionError("no netlink here")
 
-    monkeypatch.setattr("hasys.node.member_machine_verification.RouteNetlink", refused)
+    monkeypatch.setattr("hasys.node.member_machine_verification.interface_addresses", refused)
     assert filter_local_addresses(["127.0.0.1", "192.0.2.77"]) == ["127.0.0.1"]
 
 

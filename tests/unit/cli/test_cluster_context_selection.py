@@ -55,5 +55,5 @@ def test_non_root_user_is_advised_to_use_sudo(hasys: Run, monkeypatch: pytest.Mo
         monkeypatch.setattr("hasys.cli.cluster_context_selection.os.access", lambda path, mode: False)
     else:
         write_settings("shop")
-    monkeypatch.setattr("hasys.cli.cluster_context_selection.os.geteuid", lambda: 1000)
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
     assert has_message(hasys("status").stderr, "context.needs_root", clusters_dir=node_paths.CLUSTERS_DIR)

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from hasys.linux.syscalls import memfd_create
 from hasys.manager.ca_bundle import system_ca_bundle
 from hasys.manager.notifications.channels.common import SendError, format_response
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.portable.files import temporary_path
 
 logger = logging.getLogger("apprise")
 logger.setLevel(logging.INFO)
@@ -54,10 +54,8 @@ def _requests_verify_argument(contact: pb.Contact) -> Iterator[str | bool]:
     if not contact.authority:
         yield system_ca_bundle()
         return
-    with open(memfd_create("authority"), "w", encoding="utf-8") as file:  # a full disk must not block an alert
-        file.write(contact.authority)
-        file.flush()
-        yield f"/proc/self/fd/{file.fileno()}"
+    with temporary_path(contact.authority) as path:
+        yield path
 
 
 class _ThreadLogCapture(logging.Handler):

@@ -1,0 +1,1 @@
+"""The Windows implementations of :mod:`hasys.portable`, and Windows services."""
