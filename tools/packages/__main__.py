@@ -6,7 +6,7 @@ import argparse
 import os
 import platform
 
-from tools.packages import ROOT, Release, client, deb, manpages, rpm, source, tree, wheels
+from tools.packages import ROOT, Release, client, deb, manpages, rpm, source, tree, wheels, windows
 from tools.packages.progress import Progress
 from tools.version import build_version, find_source
 
@@ -29,7 +29,7 @@ def main() -> None:
     manpages.write(ROOT / "share", release.version, release.epoch)
     wheel, sdist = source.build(release, dist, progress)
     progress("building the client wheel")
-    packages = [wheel, sdist, client.build(release, work, dist)]
+    packages = [wheel, sdist, client.build(release, work, dist), windows.build(wheel, dist)]
     if {"deb", "rpm"} & set(formats):
         dependencies = wheels.fetch(release.machine, work / "wheels", progress)
         progress("unpacking and stripping the libraries")

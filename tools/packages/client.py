@@ -43,7 +43,8 @@ hasys = ["py.typed"]
 def copy_modules(directory: Path) -> None:
     """Copy exactly the hasys modules that the client and the workflows import into ``directory``."""
     module_files = subprocess.check_output([sys.executable, "-c", _LIST_MODULES_SCRIPT], cwd=ROOT, text=True).split()
-    for path in [*map(Path, module_files), ROOT / "hasys/py.typed"]:
+    portable = (ROOT / "hasys/portable").rglob("*.py")  # Windows imports other modules than this machine does.
+    for path in [*map(Path, module_files), *portable, ROOT / "hasys/py.typed"]:
         target = directory / path.relative_to(ROOT)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(path, target)
