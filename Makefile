@@ -55,7 +55,7 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 	@$(MAKE) --no-print-directory --keep-going lab browser overload
 
 SUITES := deep long matrix-etcd databases shares arbiter monitoring modules sdk ansible install-test manual vm-test \
-	lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
+	wine lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
 	sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
 # The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
 ARGS_lifecycle         := --minutes 4
@@ -216,7 +216,7 @@ postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL repl
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
-OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter browser databases install manual modules monitoring oldkernel sdk shares vm)
+OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter browser databases install manual modules monitoring oldkernel sdk shares vm windows)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)
@@ -326,6 +326,12 @@ sdk: $(NODE)  ## suite: build the Python, Node.js and Go clients in dist/, and r
 	@sh tools/debian.sh golang-go golang-google-grpc-dev golang-google-protobuf-dev golang-gopkg-yaml.v3-dev
 	@VENV=$(abspath $(VENV)) sh tools/sdk.sh
 	@$(BIN)/pytest -q tests/e2e/sdk $(ARGS)
+
+wine: $(STAMP)  ## suite: the command line, a witness and the web manager with Python for Windows, under Wine (root, long)
+	@$(BIN)/mypy --platform win32 --follow-imports silent hasys/portable
+	@$(BIN)/python -m tools.packages wheel
+	@VENV=$(VENV) sh tools/wine.sh dist/windows/*.whl
+	@$(BIN)/pytest -q tests/e2e/windows $(ARGS)
 
 ansible: $(STAMP)  ## suite: build the Ansible collection in dist/, and run its playbooks on lab machines (root, long)
 	@VENV=$(abspath $(VENV)) sh tools/ansible.sh
