@@ -34,10 +34,14 @@ class ProcessUsage:
 
 def find_processes(machine: Machine, cgroups: Iterable[str]) -> list[int]:
     """Return the processes in the cgroups, which are relative to the cgroup file system."""
-    mount = next((point for point, mount in machine.mounts.items() if mount.type == "cgroup2"), None)
-    if mount is None:
-        return []
-    return sorted({pid for path in cgroups for pid in cgroup.processes(f"{machine.root}{mount}/{path}")})
+    hierarchies = [
+        point
+        for point, mount in machine.mounts.items()
+        if mount.type == "cgroup2" or (mount.type == "cgroup" and cgroup.LEGACY_NAME in mount.options)
+    ]
+    return sorted(
+        {pid for path in cgroups for point in hierarchies for pid in cgroup.processes(f"{machine.root}{point}/{path}")}
+    )
 
 
 def inspect_processes(machine: Machine, pids: Iterable[int]) -> ProcessUsage:

@@ -20,6 +20,7 @@ from hasys.directories.storage import standby_read_only_mount
 from hasys.drill import namespaces
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.drill.namespaces import NODEV, NOEXEC, NOSUID, READONLY
+from hasys.linux import cgroup
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -186,7 +187,14 @@ def _mount_proc_and_sys(root: str) -> None:
         if entry.is_dir() or entry.stat().st_mode & 0o222:
             namespaces.bind(entry.path, entry.path, safe | READONLY)
     namespaces.mount("drill", f"{root}/sys", "sysfs", safe | READONLY)
-    namespaces.mount("drill", f"{root}/sys/fs/cgroup", "cgroup2", safe)
+    cgroups, hierarchy = root + cgroup.DEFAULT_MOUNT_POINT, cgroup.mount_point()
+    if hierarchy is not None and cgroup.is_version_1(hierarchy):
+        # The drill has its own cgroup only in this hierarchy. In cgroup2, it would see the machine's root.
+        namespaces.mount("drill", cgroups, "tmpfs", safe, "size=1m,mode=755")
+        os.mkdir(f"{cgroups}/systemd")
+        namespaces.mount("drill", f"{cgroups}/systemd", "cgroup", safe, f"none,{cgroup.LEGACY_NAME}")
+    else:
+        namespaces.mount("drill", cgroups, "cgroup2", safe)
 
 
 def _escape_overlay_path(path: str) -> str:

@@ -1,15 +1,17 @@
-"""Locate, inspect and kill the version 2 control groups of one node.
+"""Locate, inspect and kill the control groups of one node.
 
 ``<mount>/hasys.<instance>/agent`` holds the agent and its helpers, and ``.../groups/<group>/<resource>`` holds the
-processes of a resource. ``cgroup.kill`` (Linux 5.14) also works on stopped processes and on processes that fork
-concurrently.
+processes of a resource. ``<mount>`` is the hierarchy in which systemd tracks processes: that of version 2, or in
+systemd's legacy mode the version 1 hierarchy ``name=systemd``. hasys uses no controller, so either is sufficient.
 """
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import signal
+from collections.abc import Iterator
 from glob import glob
 from pathlib import Path
 
@@ -18,18 +20,51 @@ from hasys.linux.disks import process_holders
 
 MOUNTS = Path("/proc/mounts")
 DEFAULT_MOUNT_POINT = "/sys/fs/cgroup"
+LEGACY_NAME = "name=systemd"
+"""Identifies systemd's version 1 hierarchy, in mount options and in /proc/PID/cgroup."""
+MAX_KILL_PASSES = 100
+"""Limits how long one call of :func:`kill` follows processes that fork, so that the guard stays responsive."""
+_ABSENT = (errno.ENOENT, errno.ENODEV, errno.ENOTDIR)
+"""The errors for a path that is no cgroup. ENODEV means that it was removed after the file was opened."""
 
 
 def mount_point(mounts: Path = MOUNTS) -> Path | None:
-    """Return the mount point of the unified hierarchy, or None if it is not mounted.
+    """Return the mount point of the hierarchy that hasys uses, or None if no suitable one is mounted.
 
-    A mount under /sys/fs/cgroup is preferred, and otherwise the first one is used, because mounts in chroots show only
-    part of another tree.
+    All processes of a node must get the same answer, also if a program such as ``ip vrf`` mounts cgroup2 on a legacy
+    host later. There, cgroup2 is therefore chosen only if a node already uses it, as older versions of hasys did.
     """
-    points = [fields[1] for line in mounts.read_text().splitlines() if (fields := line.split())[2:3] == ["cgroup2"]]
+    table = [fields for line in mounts.read_text().splitlines() if len(fields := line.split()) > 3]
+    unified = _preferred([fields[1] for fields in table if fields[2] == "cgroup2"])
+    legacy = _preferred([f[1] for f in table if f[2] == "cgroup" and LEGACY_NAME in f[3].split(",")])
+    if unified is None or legacy is None:
+        return unified or legacy
+    is_legacy_mode = is_used_by_systemd(legacy) and not is_used_by_systemd(unified)
+    return legacy if is_legacy_mode and not any(unified.glob("hasys.*")) else unified
+
+
+def _preferred(points: list[str]) -> Path | None:
+    """Return a mount point under /sys/fs/cgroup, or else the first. Mounts in chroots show only part of a tree."""
     for path in sorted(points, key=lambda path: not path.startswith(DEFAULT_MOUNT_POINT)):
         return Path(path.encode().decode("unicode_escape"))
     return None
+
+
+def is_used_by_systemd(root: Path) -> bool:
+    """Return whether systemd tracks its units in the hierarchy that is mounted at ``root``."""
+    return os.path.isdir(root / "init.scope")
+
+
+def is_version_1(path: Path) -> bool:
+    """Return whether an existing cgroup belongs to a version 1 hierarchy."""
+    return os.path.isfile(path / "notify_on_release")
+
+
+def parse_membership(text: str, root: Path | None) -> str:
+    """Return a process's path in the hierarchy at ``root``, given the content of its /proc/PID/cgroup."""
+    name = LEGACY_NAME if root is not None and is_version_1(root) else ""
+    entries = (line.split(":", 2) for line in text.splitlines())
+    return next((entry[2] for entry in entries if len(entry) == 3 and entry[1] == name), "/")
 
 
 def node_path(root: Path, instance: str) -> Path:
@@ -52,9 +87,8 @@ def _is_populated(path: str) -> bool:
     try:
         return b"populated 1" in Path(path, "cgroup.events").read_bytes()
     except OSError as e:
-        if e.errno in (errno.ENOENT, errno.ENODEV):  # ENODEV: removed during the read
-            return False
-        raise
+        _raise_unless_absent(e)
+    return any(True for _ in _iterate_pids(path))  # Version 1 has no cgroup.events.
 
 
 def has_live_processes(path: str | Path, always_live: str = "") -> bool:
@@ -79,16 +113,33 @@ def kill(path: str | Path) -> None:
 
 def _kill(path: str) -> None:
     try:
-        Path(path, "cgroup.kill").write_text("1")
-        return
-    except FileNotFoundError:
-        if not os.path.exists(path):
-            return
-    for pid in processes(path):  # before Linux 5.14
+        # With O_CREAT, the kernel would report a missing file as EACCES.
+        descriptor = os.open(f"{path}/cgroup.kill", os.O_WRONLY | os.O_CLOEXEC)
         try:
-            os.kill(pid, signal.SIGKILL)
-        except ProcessLookupError:
-            continue
+            os.write(descriptor, b"1")
+        finally:
+            os.close(descriptor)
+    except OSError as e:
+        _raise_unless_absent(e)
+        _kill_individually(path)
+
+
+def _kill_individually(path: str) -> None:
+    """Kill the processes of a cgroup that has no ``cgroup.kill``, until a pass finds no new one.
+
+    A process cannot complete a fork once SIGKILL is pending, so only a child that was created between the listing and
+    the signal survives a pass. The cgroup is not frozen first, because it would stay frozen if the caller died.
+    """
+    killed = {0}  # A process in another PID namespace is listed as 0.
+    for _ in range(MAX_KILL_PASSES):
+        count = len(killed)
+        for pid in _iterate_pids(path):
+            if pid not in killed:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+                killed.add(pid)
+        if len(killed) == count:
+            return
 
 
 def processes(path: str | Path) -> list[int]:
@@ -97,13 +148,23 @@ def processes(path: str | Path) -> list[int]:
 
 
 def _read_pids(path: str | Path) -> list[int]:
-    pids: list[int] = []
-    for directory in (directory for match in expand_wildcards(path) for directory, _, _ in os.walk(match)):
+    return [pid for match in expand_wildcards(path) for pid in _iterate_pids(match)]
+
+
+def _iterate_pids(path: str) -> Iterator[int]:
+    """Yield the PIDs of each cgroup in a subtree as soon as they are read. An unreadable cgroup raises ``OSError``."""
+    for directory, _, _ in os.walk(path, onerror=_raise_unless_absent):
         try:
-            pids += [int(line) for line in Path(directory, "cgroup.procs").read_text().split()]
-        except OSError:
-            continue  # removed during the read
-    return pids
+            with open(f"{directory}/cgroup.procs", "rb", buffering=0) as file:
+                yield from map(int, file.read().split())
+        except OSError as e:
+            if e.errno != errno.EOPNOTSUPP:  # The processes of a threaded cgroup are listed in an ancestor.
+                _raise_unless_absent(e)
+
+
+def _raise_unless_absent(error: OSError) -> None:
+    if error.errno not in _ABSENT:
+        raise error
 
 
 def contains_self(path: str | Path) -> bool:

@@ -272,7 +272,7 @@ _RESOURCE_SETTINGS = {
     "store": "OOMScoreAdjust=-500\nLimitNOFILE=65536\nLimitMEMLOCK=infinity\nCPUWeight=1000\n",
     "guard": "OOMScoreAdjust=-1000\nLimitMEMLOCK=infinity\nLimitRTPRIO=99\n"
     "FileDescriptorStoreMax=2\nEnvironment=FDSTORE=2\n",  # Keeps the watchdog open during a restart.
-    "agent": "OOMScoreAdjust=-500\nDelegate=yes\n",
+    "agent": "OOMScoreAdjust=-500\nDelegate=yes\nTasksMax=infinity\n",
     "telemetry": "OOMScoreAdjust=500\nMemoryMax=300M\nNice=10\n",
     "health": "OOMScoreAdjust=-500\nMemoryMax=300M\n",
 }
@@ -280,6 +280,7 @@ _RESOURCE_SETTINGS = {
 
 The guard is the last process to be killed when memory is short. Its descriptor store is explained in
 :mod:`hasys.linux.sd_notify`. Stopping the agent's unit stops only the agent process, never the programs that it runs.
+With cgroup v1, those programs stay in the agent's cgroup of each controller, so its limits would apply to them.
 """
 _RESTART_SETTINGS = {
     "guard": "RestartSec=0\nExecStopPost=/bin/sh -c 'case $$EXIT_STATUS in 0|KILL) ;; *) sleep 0.2 ;; esac'",

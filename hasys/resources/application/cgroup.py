@@ -1,7 +1,7 @@
-"""Track and kill the processes of a resource, including their forks, with cgroup v2.
+"""Track and kill the processes of a resource, including their forks, with control groups.
 
-The agent runs in ``<mount>/hasys.<instance>/agent``, and each resource in ``.../groups/<group>/<resource>``. The file
-names come from Documentation/admin-guide/cgroup-v2.rst in Linux. ``cgroup.kill`` exists since Linux 5.14.
+The agent runs in ``<mount>/hasys.<instance>/agent``, and each resource in ``.../groups/<group>/<resource>``.
+:mod:`hasys.linux.cgroup` chooses the hierarchy.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ HUNG_AFTER_SECONDS = 1.0
 
 
 def find_mount(mounts: Path = cgroup.MOUNTS) -> Path:
-    """Return the mount point of the cgroup2 file system. Raise :class:`PermanentError` if there is none."""
+    """Return the mount point of the cgroup hierarchy. Raise :class:`PermanentError` if there is none."""
     if mount_point := cgroup.mount_point(mounts):
         return mount_point
     raise PermanentError(
@@ -63,6 +63,15 @@ class Cgroup:
         """Create the cgroup and its parents. Raise :class:`PermanentError` if the kernel refuses."""
         try:
             self.path.mkdir(parents=True, exist_ok=True)
+        except (FileExistsError, NotADirectoryError):
+            raise PermanentError(
+                msg(
+                    "application.cgroup_name_reserved",
+                    "cannot create cgroup {path}, because cgroup v1 reserves the name 'tasks'; rename the group or "
+                    "the resource",
+                    path=self.path,
+                )
+            ) from None
         except OSError as e:
             raise PermanentError(
                 msg(

@@ -8,6 +8,7 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from hasys.linux.cgroup import mount_point, parse_membership
 from hasys.model.coded_messages import join_texts, msg
 from hasys.resources.application.cgroup import Cgroup, find_mount
 from hasys.resources.driver import ResourceInstance
@@ -69,6 +70,5 @@ def _writes_to_pipe(proc_dir: Path, pipe: str) -> bool:
 
 
 def _cgroup_of(proc_dir: Path) -> str:
-    """Return the path of the process in the unified cgroup hierarchy."""
-    lines = (proc_dir / "cgroup").read_text(errors="replace").splitlines()
-    return next((line[3:] for line in lines if line.startswith("0::")), "/")
+    """Return the path of the process in the cgroup hierarchy that hasys uses."""
+    return parse_membership((proc_dir / "cgroup").read_text(errors="replace"), mount_point())

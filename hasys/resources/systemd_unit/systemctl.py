@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from hasys.linux import cgroup
 from hasys.model.coded_messages import concat, msg
 from hasys.resources.driver import TemporaryError
 from hasys.resources.system_commands import CommandHung, CommandRunner
@@ -49,7 +50,7 @@ def node_unit_name(instance: str, parent_cgroup: str = "") -> str:
     That is the unit of ``hasys node run`` if it runs as a service, and otherwise the unit that ``hasys install``
     creates. ``parent_cgroup`` is the content of /proc/PID/cgroup for the process that started this one.
     """
-    unit = parent_cgroup.strip().rpartition("/")[2]
+    unit = cgroup.parse_membership(parent_cgroup, cgroup.mount_point()).rpartition("/")[2]
     return unit if unit.endswith(".service") else f"hasys-{instance}.service"
 
 

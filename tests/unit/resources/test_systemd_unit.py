@@ -100,6 +100,7 @@ class FakeSystemd:
     def set_populated(self, cgroup: str, populated: bool) -> None:
         directory = self.cgroups / cgroup[1:]
         directory.mkdir(parents=True, exist_ok=True)
+        (directory / "cgroup.kill").touch()
         (directory / "cgroup.events").write_text(f"populated {int(populated)}\n")
 
 

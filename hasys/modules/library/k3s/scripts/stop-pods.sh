@@ -1,6 +1,7 @@
 # Pods outlive k3s.service. This does not call k3s-killall.sh: some versions of it unmount the data directory and delete
 # what lies below the mount point.
 root=$(findmnt -n -t cgroup2 -o TARGET | head -n 1)
+[ -n "$root" ] || root=/sys/fs/cgroup/systemd
 pods() { find "$root/kubepods.slice" "$root/kubepods" -name cgroup.procs -exec cat {} + 2>/dev/null; }
 end_pods() {
   pods | xargs -r kill -s "$1" 2>/dev/null

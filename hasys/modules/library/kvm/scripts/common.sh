@@ -19,9 +19,10 @@ define_guest() {
 # Without systemd-machined, libvirt leaves a guest in the cgroup of its own service, which a fence must not kill. Such a
 # guest moves to the cgroup of this script.
 make_fenceable() {
-  guest=$(cat "/run/libvirt/qemu/$domain.pid" 2>/dev/null) && here=$(sed -n 's/^0:://p' /proc/self/cgroup) || return 0
-  grep -q '^0::.*/libvirtd.service\|^0::.*/virtqemud.service' "/proc/$guest/cgroup" || return 0
-  for all in /sys/fs/cgroup /sys/fs/cgroup/unified; do
+  guest=$(cat "/run/libvirt/qemu/$domain.pid" 2>/dev/null) && entry=$(grep -m 1 ':/hasys\.' /proc/self/cgroup) || return 0
+  here=/${entry#*:/}
+  grep -q "^${entry%%:/*}:.*/\(libvirtd\|virtqemud\).service" "/proc/$guest/cgroup" || return 0
+  for all in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/systemd; do
     [ ! -e "$all$here/cgroup.procs" ] || echo "$guest" >"$all$here/cgroup.procs"
   done
 }
