@@ -8,6 +8,7 @@ loop library, or data structures that grow.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import select
 import signal
@@ -117,6 +118,8 @@ class _Child:
 
         This is checked several times a second, and the pidfd needs only one system call.
         """
+        if self.pidfd < 0:
+            return self.process is None or not self.process.alive
         return bool(select.select([self.pidfd], [], [], 0)[0])
 
     def start(self, now: float) -> str:
@@ -134,7 +137,7 @@ class _Child:
             pid = _spawn(self.role.command, output, environment, stored_fds, realtime=realtime)
         finally:
             os.close(output)
-        self.process, self.pidfd = ProcessIdentity.of_child(pid), syscalls.pidfd_open(pid)
+        self.process, self.pidfd = ProcessIdentity.of_child(pid), _open_pidfd(pid)
         return f"started pid {pid}"
 
     def on_exit(self, now: float) -> float:
@@ -150,21 +153,34 @@ class _Child:
         return delay
 
     def send_signal(self, signum: signal.Signals) -> None:
-        if self.pidfd >= 0:
-            with contextlib.suppress(ProcessLookupError):
+        with contextlib.suppress(ProcessLookupError):
+            if self.pidfd >= 0:
                 syscalls.pidfd_send_signal(self.pidfd, signum)
+            elif self.process is not None and self.process.alive:
+                os.kill(self.process.pid, signum)
 
     def _adopt(self, process: ProcessIdentity) -> bool:
         """Open a pidfd for a process that another supervisor started. Return False if the process is gone."""
         try:
-            pidfd = syscalls.pidfd_open(process.pid)
+            pidfd = _open_pidfd(process.pid)
         except ProcessLookupError:
             return False
         if not process.alive:  # The pid was reused before the pidfd was opened.
-            os.close(pidfd)
+            if pidfd >= 0:
+                os.close(pidfd)
             return False
         self.process, self.pidfd = process, pidfd
         return True
+
+
+def _open_pidfd(pid: int) -> int:
+    """Return a pidfd, or -1 on a kernel that has none. A witness may run on such a kernel."""
+    try:
+        return syscalls.pidfd_open(pid)
+    except OSError as e:
+        if e.errno not in (errno.ENOSYS, errno.EPERM):  # Old seccomp profiles return EPERM.
+            raise
+        return -1
 
 
 class Supervisor:
@@ -222,7 +238,7 @@ class Supervisor:
         poll = select.poll()
         poll.register(self._wakeup_reader, select.POLLIN)
         for child in self._children:
-            if child.is_running:
+            if child.pidfd >= 0:
                 poll.register(child.pidfd, select.POLLIN)
         timeouts = [c.start_at - now for c in self._children if not c.is_running and self._should_restart_children]
         timeouts += [max(self._next_keepalive - now, _POLL_SECONDS)] if self._service_manager.period else []

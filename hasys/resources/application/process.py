@@ -8,6 +8,7 @@ agent dies.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import select
 import shutil
@@ -130,7 +131,7 @@ class Process:
 
     def _reap(self) -> None:
         try:
-            result = os.waitid(syscalls.P_PIDFD, self._pidfd, os.WEXITED)
+            result = self._wait_for_status()
         except ChildProcessError:
             result = None  # An adopted process has another parent.
         if result is not None:
@@ -138,6 +139,17 @@ class Process:
             self.code = result.si_status if exited else -result.si_status
         self.exited = True
         self._close_if_unused()
+
+    def _wait_for_status(self) -> os.waitid_result | None:
+        try:
+            return os.waitid(syscalls.P_PIDFD, self._pidfd, os.WEXITED)
+        except OSError as e:
+            if e.errno != errno.EINVAL:
+                raise
+        # The kernel has no P_PIDFD. The PID of a child is not reused until it is reaped, but an adopted one may be.
+        info = stat(self.pid)
+        is_same = info is not None and self.start_ticks in (0, info.start_time)  # 0: the child exited immediately.
+        return os.waitid(os.P_PID, self.pid, os.WEXITED) if is_same else None
 
     def _close_if_unused(self) -> None:
         """Close the pidfd after the exit, but only when no task waits on it, because its number may be reused."""

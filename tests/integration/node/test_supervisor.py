@@ -143,6 +143,16 @@ def test_killed_child_is_restarted(nodes: SupervisorFactory) -> None:
     assert [RoleLock(node.run_dir, role).read_acquisition_count() for role in ("store", "guard")] == [2, 1]
 
 
+def test_witness_is_supervised_without_pidfd(nodes: SupervisorFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HASYS_TEST_NO_PIDFD", "1")
+    node = nodes.start_and_wait()
+    os.kill(node.pid("store"), signal.SIGKILL)
+    node.expect("ended by SIGKILL")
+    node.expect("hello from store")
+    node.send_signal(signal.SIGTERM)
+    assert node.wait() == 0
+
+
 def test_child_that_exited_before_inspection_still_has_an_identity() -> None:
     """Its exit status can still be reported, and its start is counted once."""
     child = subprocess.Popen(["/bin/true"])

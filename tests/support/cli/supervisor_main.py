@@ -5,15 +5,24 @@ The only argument is a JSON object with the run directory, the roles and the mod
 
 from __future__ import annotations
 
+import errno
 import json
+import os
 import sys
 from pathlib import Path
 
+from hasys.linux import syscalls
 from hasys.node.supervisor import RoleSpec, Supervisor, SupervisorConfig
+
+
+def _reject_pidfd_open(pid: int) -> int:
+    raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
 
 
 def main() -> int:
     settings = json.loads(sys.argv[1])
+    if os.environ.get("HASYS_TEST_NO_PIDFD"):
+        syscalls.pidfd_open = _reject_pidfd_open
     run_dir = Path(settings["run_dir"])
     child = [sys.executable, str(Path(__file__).with_name("tiny_child.py")), str(run_dir)]
     roles = [

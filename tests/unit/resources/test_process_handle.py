@@ -10,6 +10,8 @@ from collections.abc import Iterator
 import anyio
 import pytest
 
+from hasys.linux import syscalls
+from hasys.linux.procfs import started_at
 from hasys.resources.application.process import Process
 
 
@@ -39,3 +41,13 @@ async def test_polling_an_awaited_process_leaves_its_descriptor_to_the_waiter(ch
     assert codes == [3]
     with pytest.raises(OSError, match="Bad file descriptor"):
         os.fstat(pidfd)
+
+
+@pytest.mark.anyio
+async def test_exit_status_is_known_on_a_kernel_without_p_pidfd(
+    child: subprocess.Popen[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(syscalls, "P_PIDFD", 99)  # The kernel rejects an unknown ID type with EINVAL.
+    process = Process(child.pid, os.pidfd_open(child.pid), started_at(child.pid))
+    child.stdin.close()
+    assert await process.wait() == 3
