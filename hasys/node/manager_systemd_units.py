@@ -33,7 +33,7 @@ class SandboxedService:
         credentials, tls_options = "", ""
         if certificate is not None:  # The service user cannot read root's files, so systemd passes them in.
             credentials = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"
-            tls_options = " --certificate %d/page.crt --key %d/page.key"
+            tls_options = " --certificate ${CREDENTIALS_DIRECTORY}/page.crt --key ${CREDENTIALS_DIRECTORY}/page.key"
         text = f"""\
 [Unit]
 Description=hasys {self.description}
@@ -75,6 +75,14 @@ WantedBy=multi-user.target
             raise Refused(
                 msg(
                     "install.root_required", "cannot write to {directory}; run this command as root", directory=UNIT_DIR
+                )
+            )
+        if "\nLoadCredential=" in text and not systemd.knows_setting("LoadCredential"):
+            raise Refused(
+                msg(
+                    "install.no_load_credential",
+                    "this systemd cannot pass a certificate to a service (LoadCredential=); omit --certificate and "
+                    "--key, or run the web manager on a machine with systemd 247 or later",
                 )
             )
         unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), on_warning)

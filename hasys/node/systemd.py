@@ -9,6 +9,7 @@ from pathlib import Path
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, TimedOut
 
+PROGRAM = "/lib/systemd/systemd"
 RUNTIME_DIR = Path("/run/systemd/system")
 """This directory exists while systemd is the init system. See sd_booted(3)."""
 UNIT_DIR = Path("/etc/systemd/system")
@@ -27,6 +28,19 @@ SHUTDOWN_MARGIN_SECONDS = 300.0
 def is_running() -> bool:
     """Return whether systemd is the init system of this machine."""
     return RUNTIME_DIR.is_dir()
+
+
+def knows_setting(name: str) -> bool:
+    """Return whether systemd supports a setting of unit files, or True if that cannot be determined.
+
+    systemd ignores an unknown setting, and only logs a warning.
+    """
+    try:
+        command = [PROGRAM, "--dump-configuration-items"]
+        result = subprocess.run(command, capture_output=True, text=True, check=True, timeout=TIMEOUT_SECONDS)
+    except (OSError, subprocess.SubprocessError):
+        return True
+    return f"\n{name}=" in result.stdout
 
 
 def enable_and_start(unit: str) -> None:
