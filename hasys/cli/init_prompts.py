@@ -112,12 +112,14 @@ class FirstGroup:
 
 
 def prompt_for_cluster(
-    options: InitOptions, check_directory: Callable[[ClusterPlan, Path], None]
+    options: InitOptions,
+    check_directory: Callable[[ClusterPlan, Path], None],
+    check_machine: Callable[[ClusterPlan], None],
 ) -> tuple[ClusterPlan, Path, FirstGroup | None]:
     """Prompt for the missing settings and return the cluster plan, its directory and the optional first group.
 
     The user must confirm a summary before this function returns. ``check_directory`` raises an error if the directory
-    cannot be used.
+    cannot be used, and ``check_machine`` if this machine cannot be the member that the plan makes it.
     """
     if any(m.runs_groups for m in options.members):
         if options.policy == GATEWAY and not options.router:
@@ -168,6 +170,7 @@ def prompt_for_cluster(
         default_out,
     )
     validate_directory(out)
+    check_machine(plan)
     _print_summary(plan, out, first_group)
     click.confirm(translate(msg("init_prompt.confirm_write", "Write the files")), default=True, abort=True)
     return add_arbiter(plan, arbiter, print_message), out, first_group

@@ -47,10 +47,13 @@ class JoinAttempt:
         cluster_dir: Path | None,
         on_warning: ProgressCallback,
         find_witnesses: Callable[[], Sequence[NodeConfig]] = tuple,
+        check_server: Callable[[], None] = lambda: None,
     ) -> None:
         """``find_witnesses`` returns the witnesses on this machine with which a new one can share its ports."""
         self._find_witnesses = find_witnesses
         self._token, self._cluster_dir, self._on_warning = token, cluster_dir, on_warning
+        self._check_server = check_server
+        """Raises ``Refused`` if this machine cannot run groups."""
         self._token_id = hashlib.sha256(f"hasys join {token.secret}".encode()).hexdigest()[:16]
         self._client_id = secrets.token_hex(16)
         self._member_dir: Path | None = None
@@ -165,6 +168,8 @@ class JoinAttempt:
                 )
             )
         _check_ports_free(introduction, shareable=witnesses)
+        if introduction.runs_groups:
+            self._check_server()
 
     def _cluster_dir_for(self, introduction: JoinOffer) -> Path:
         return self._cluster_dir or node_paths.CLUSTERS_DIR / introduction.cluster

@@ -188,7 +188,7 @@ class JoinServer:
         ports = [config.me.api_port, config.me.raft_port]
         return {
             "cluster": config.cluster, "member": member, "addresses": config.me.addresses, "ports": ports,
-            "time": time.time(),
+            "time": time.time(), "runsGroups": config.me.runs_groups,
         }  # fmt: skip
 
     async def _transfer_files(

@@ -46,6 +46,8 @@ class JoinOffer:
     """The time on the server's clock, in seconds since 1970."""
     manager: bool = False
     """Whether the files are for a web manager named ``member``, which may run on any machine."""
+    runs_groups: bool = False
+    """Whether the member is known to run groups. Older servers do not report it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,6 +236,7 @@ def _parse_offer(response: dict[str, Any]) -> JoinOffer:
         return JoinOffer(
             str(response["cluster"]), str(response["member"]), tuple(map(str, response["addresses"])),
             tuple(map(int, response["ports"])), float(response["time"]), response.get("manager") is True,
+            response.get("runsGroups") is True,
         )  # fmt: skip
     except (KeyError, TypeError, ValueError):
         raise JoinProtocolError(msg("join_client.invalid_response", "the response is not from hasys")) from None

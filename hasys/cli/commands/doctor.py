@@ -103,15 +103,24 @@ def _local_config_path() -> Path | None:
     return members[0].path if len(members) == 1 else None
 
 
+def _is_witness(path: Path | None) -> bool:
+    """Return whether the member to check is known to be a witness, which needs no special kernel features."""
+    try:
+        return not load(path).me.runs_groups if path else bool(Registry().configs())
+    except ConfigRefused:
+        return False
+
+
 def run_checks(path: Path | None) -> Iterable[Finding]:
     """Run all checks and yield their findings, those about the machine first."""
     yield host_checks.check_root()
     yield host_checks.check_python()
     yield host_checks.check_libraries()
-    yield host_checks.check_kernel()
-    yield host_checks.check_nftables()
-    yield from check_saved_rulesets()
-    yield host_checks.check_cgroups()
+    if not _is_witness(path):
+        yield host_checks.check_kernel()
+        yield host_checks.check_nftables()
+        yield from check_saved_rulesets()
+        yield host_checks.check_cgroups()
     yield host_checks.check_clock_synchronized()
     yield from check_network_managers()
     yield host_checks.check_nonlocal_bind()
@@ -190,6 +199,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
     yield from check_configured_router(config)
     if config.me.runs_groups:
         yield host_checks.check_watchdog(config.watchdog)
+        yield from host_checks.check_guard_priority(config)
     yield from check_arbiter(config)
     if config.me.has_store:
         yield from _check_disk(config)

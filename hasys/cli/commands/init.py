@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import click
@@ -37,6 +38,7 @@ from hasys.node.bootstrap import (
 )
 from hasys.node.cluster_config_directory_writer import check_directories_absent, write_cluster_directories
 from hasys.node.config_discovery import load_local_config
+from hasys.node.doctor.host_checks import require_supported_machine
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
 from hasys.node.init_validation import ClusterPlan, assign_sites, check_dns_label, parse_member, plan_cluster
 from hasys.node.join_server_launcher import load_local_member
@@ -229,6 +231,7 @@ def init(
         start = start if start is not None or out is None else False
         out = out or node_paths.CLUSTERS_DIR / cluster
         check_directories_absent(plan, out)
+        _check_machine(plan, start=start)  # Preparing the arbiter writes to its storage.
         plan = add_arbiter(plan, storage, _print_warning)
         if plan.router:
             accept_router(plan.router, plan.members, is_confirmed=yes, is_interactive=_is_interactive())
@@ -240,7 +243,9 @@ def init(
         options = InitOptions(
             cluster, tuple(members), profile, policy, storage, out, router, detection, is_confirmed=yes
         )
-        plan, out, first_group = prompt_for_cluster(options, check_directories_absent)
+        plan, out, first_group = prompt_for_cluster(
+            options, check_directories_absent, partial(_check_machine, start=start)
+        )
     else:
         raise click.UsageError(
             msg(
@@ -280,6 +285,12 @@ def init(
         _print_next_steps(plan, out)
     if first_group:
         echo(msg("cli_init.then_apply", "  then: hasys apply -f {path} --wait", path=out / first_group.filename))
+
+
+def _check_machine(plan: ClusterPlan, *, start: bool | None) -> None:
+    """Raise :class:`Refused` if the plan needs this machine to run groups and the machine cannot."""
+    if start is not False and (member := find_local_member(plan)) and member.runs_groups:
+        require_supported_machine()
 
 
 def _parse_detection(interval: str | None, misses: int | None) -> Detection | None:

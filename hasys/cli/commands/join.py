@@ -17,7 +17,7 @@ from hasys.model.errors import HasysError, Refused
 from hasys.node import systemd, systemd_unit_installer
 from hasys.node.certificate_renewal import find_local_ca
 from hasys.node.doctor.arbiter import check_sharing, lock_lifetime_of, probe_storage
-from hasys.node.doctor.host_checks import BAD, GOOD
+from hasys.node.doctor.host_checks import BAD, GOOD, require_supported_machine
 from hasys.node.doctor.router import check_configured_router
 from hasys.node.join import JoinAttempt
 from hasys.node.post_join_cluster_summary import wait_for_cluster
@@ -50,7 +50,7 @@ def join(token: str | None, home: Path | None, no_ca: bool) -> None:
                 "only root can install the service of a node; run this command as root or with sudo",
             )
         )
-    config = JoinAttempt(parsed_token, home, warn, installation.local_witnesses).run()
+    config = JoinAttempt(parsed_token, home, warn, installation.local_witnesses, require_supported_machine).run()
     _report_router(config)
     if not no_ca and config.me.is_administration_server and find_local_ca(config) is None:
         _copy_ca_key(config, parsed_token.address)

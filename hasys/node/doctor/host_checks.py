@@ -7,11 +7,11 @@ import ctypes
 import ctypes.util
 import os
 import platform
-import re
 import statistics
 import sys
 import tempfile
 import time
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,7 +19,7 @@ from hasys.config import NodeConfig, WatchdogConfig, endpoint
 from hasys.guard.address_filter import check_kernel_support
 from hasys.guard.arbiter_disk import ArbiterDevice, ArbiterSlot
 from hasys.guard.nft import Nft, NftError, NftUnavailable
-from hasys.linux import cgroup
+from hasys.linux import cgroup, syscalls
 from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import ConfigRefused, Refused
@@ -30,18 +30,17 @@ from hasys.node.member_machine_verification import describe_wrong_machine, filte
 from hasys.portable.sockets import is_port_in_use
 from hasys.util.certificate_validity import days_left, is_clock_behind, read_validity, wrong_clock_message
 from hasys.util.install_hints import install_command
+from hasys.util.role_lock import RoleLock
 
 GOOD, WARN, BAD = "ok", "look", "bad"
 
-_EGRESS_HOOK_VERSION = (5, 16)
-"""The first Linux version with an egress hook for netdev tables. Distributions may have backported it."""
-_CGROUP_KILL_VERSION = (5, 14)
-"""The first Linux version with ``cgroup.kill``."""
 _TIMEX_BYTES = 512
 """Buffer size for ``struct timex`` (208 bytes on 64-bit Linux). With a zeroed struct, adjtimex(2) only reads."""
 _TIME_ERROR = 5
 """The result of adjtimex(2) that means that the clock is not synchronized."""
 _WATCHDOG_CLASS_DIR = Path("/sys/class/watchdog")
+_RT_BUDGET_FILE = Path("/sys/fs/cgroup/cpu/cpu.rt_runtime_us")
+"""Exists with cgroup v1 if the kernel has CONFIG_RT_GROUP_SCHED."""
 _PROC_DIR = Path("/proc")
 _NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 _LISTENER_PROGRAMS = ("haproxy", "nginx", "envoy", "squid", "traefik", "varnishd", "named", "unbound", "pgbouncer")
@@ -232,26 +231,48 @@ def _find_watchdog_holders(device: Path) -> list[str]:
 
 
 def check_kernel() -> Finding:
-    """Check that the kernel is recent enough for both netdev hooks and for ``cgroup.kill``."""
+    """Check that the kernel has the system calls with which hasys watches and signals processes."""
     release = platform.release()
-    version = tuple(int(part) for part in re.findall(r"\d+", release)[:2])
-    if version >= _EGRESS_HOOK_VERSION:
-        return Finding(GOOD, "kernel", f"Linux {release}")
-    if version >= _CGROUP_KILL_VERSION:
+    try:
+        pidfd = syscalls.pidfd_open(os.getpid())
+        try:
+            syscalls.pidfd_send_signal(pidfd, 0)
+        finally:
+            os.close(pidfd)
+    except OSError as error:
+        detail = msg(
+            "doctor.no_pidfd",
+            "Linux {release} rejects pidfd_open or pidfd_send_signal ({error})",
+            release=release,
+            error=error.strerror,
+        )
         fix = msg(
-            "doctor.egress_hook_required",
-            "virtual IPs require this hook; see the 'nftables' check, because some distributions backport "
-            "it to older kernels",
+            "doctor.provide_pidfd",
+            "use a kernel that has these system calls, such as Linux 5.3 or later; in a container, permit them in "
+            "its seccomp profile",
         )
-        return Finding(
-            WARN, "kernel", msg("doctor.no_egress_hook", "Linux {release}: no egress hook", release=release), fix
-        )
-    return Finding(
-        BAD,
-        "kernel",
-        msg("doctor.no_cgroup_kill", "Linux {release}: no cgroup.kill", release=release),
-        msg("doctor.upgrade_kernel", "use Linux 5.16 or newer"),
+        return Finding(BAD, "kernel", detail, fix)
+    return Finding(GOOD, "kernel", f"Linux {release}")
+
+
+def check_guard_priority(config: NodeConfig) -> Iterable[Finding]:
+    """Warn if the running guard has no real-time priority, or if a guard that starts later will probably get none."""
+    guard = RoleLock(config.run_dir, "guard").holder()
+    if guard is not None:
+        with contextlib.suppress(ProcessLookupError):
+            if os.sched_getscheduler(guard.pid) & ~os.SCHED_RESET_ON_FORK == os.SCHED_FIFO:
+                return
+        detail = msg("doctor.guard_not_real_time", "the guard runs without real-time priority")
+    elif _RT_BUDGET_FILE.exists():
+        detail = msg("doctor.rt_group_sched", "the guard may get no real-time priority (CONFIG_RT_GROUP_SCHED)")
+    else:
+        return
+    fix = msg(
+        "doctor.grant_real_time",
+        "heavy load can then delay the guard and cause a failover; with CONFIG_RT_GROUP_SCHED, give its cgroup a "
+        "budget in cpu.rt_runtime_us and restart it; in a container, grant CAP_SYS_NICE; or use the profile 'wan'",
     )
+    yield Finding(WARN, "guard", detail, fix)
 
 
 def check_nftables() -> Finding:
@@ -307,13 +328,14 @@ def check_nftables() -> Finding:
 
 
 def check_cgroups() -> Finding:
-    """Check that cgroup v2 is usable. hasys kills processes by cgroup, which also catches stopped and forking ones."""
+    """Check that cgroups are usable. hasys kills processes by cgroup, which also catches stopped and forking ones."""
     mount_point = cgroup.mount_point()  # If there are several, the one that guard and agent use.
     if mount_point is None:
         # Mounting a hierarchy by hand would not help, because a systemd on cgroup v1 puts no unit into it.
         fix = msg("doctor.enable_cgroup_v2", "boot with the kernel option systemd.unified_cgroup_hierarchy=1")
         return Finding(BAD, "cgroup v2", msg("doctor.cgroup_not_mounted", "not mounted"), fix)
-    if systemd.RUNTIME_DIR.is_dir() and not (mount_point / "init.scope").is_dir():
+    check = "cgroup v1" if cgroup.is_version_1(mount_point) else "cgroup v2"
+    if systemd.RUNTIME_DIR.is_dir() and not cgroup.is_used_by_systemd(mount_point):
         detail = msg(
             "doctor.cgroup_unused_by_systemd",
             "systemd does not use {path}, so a SystemdUnit cannot be fenced",
@@ -321,7 +343,7 @@ def check_cgroups() -> Finding:
         )
         return Finding(
             WARN,
-            "cgroup v2",
+            check,
             detail,
             msg("doctor.enable_cgroup_v2", "boot with the kernel option systemd.unified_cgroup_hierarchy=1"),
         )
@@ -333,7 +355,7 @@ def check_cgroups() -> Finding:
     )
     return Finding(
         GOOD if writable else BAD,
-        "cgroup v2",
+        check,
         (str(mount_point) if writable else msg("doctor.cgroup_read_only", "{path} is read-only", path=mount_point)),
         fix,
     )
@@ -345,6 +367,18 @@ def find_blocking_problems() -> list[str]:
     return [
         concat(finding.check, ": ", finding.detail, ": ", finding.fix) for finding in findings if finding.state == BAD
     ]
+
+
+def require_supported_machine() -> None:
+    """Raise :class:`Refused` with everything that this machine lacks to run groups. Only root can test that."""
+    if os.geteuid() == 0 and (problems := find_blocking_problems()):
+        raise Refused(
+            msg(
+                "doctor.unsupported_machine",
+                "this machine can be a witness, but it cannot run groups, so nothing was changed:\n  {problems}",
+                problems=join_texts("\n  ", problems),
+            )
+        )
 
 
 def check_clock_synchronized() -> Finding:
@@ -481,8 +515,6 @@ def check_node_addresses_present(config: NodeConfig) -> Finding:
 
 def check_ports_available(config: NodeConfig) -> Finding:
     """Check that the API and Raft ports are free or are used by this node itself."""
-    from hasys.util.role_lock import RoleLock
-
     if RoleLock(config.run_dir, "store").is_held():
         return Finding(GOOD, "ports", msg("doctor.ports_used_by_node", "in use by this running node"))
     in_use = [

@@ -155,12 +155,6 @@ def test_unloadable_config_is_a_finding_and_not_a_crash(hasys: Run, cluster_dir:
     assert "chmod 600" in result.stdout
 
 
-@pytest.mark.parametrize(("release", "state"), [("6.1.0-13-amd64", GOOD), ("5.15.0", WARN), ("4.19.0", BAD)])
-def test_kernel_without_required_hooks_is_reported(release: str, state: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("platform.release", lambda: release)
-    assert host_checks.check_kernel().state == state
-
-
 def test_kernel_that_rejects_the_guards_rules_is_bad(monkeypatch: pytest.MonkeyPatch) -> None:
     """Kernels before Linux 5.16 have no egress hook, so the guard accepts no address on them."""
 
