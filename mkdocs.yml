@@ -63,6 +63,7 @@ nav:
   - Guides:
       - Set up a cluster:
           - guides/install.md
+          - guides/older-systems.md
           - guides/members.md
           - guides/shared-witness.md
           - guides/windows.md
@@ -265,6 +266,7 @@ nav:
           - development/decisions/0060-write-back-directories.md
           - development/decisions/0061-speed-of-replicated-directories.md
           - development/decisions/0062-live-migration.md
+          - development/decisions/0064-cgroup-v1.md
           - development/decisions/0068-windows.md
   - 한국어:
       - ko/README.md
