@@ -48,6 +48,7 @@ class Host:
         self.set(capabilities_here=CAPABILITIES, capabilities_there=CAPABILITIES)
         (self.stub / "virsh").chmod(0o755)
         values = {"domain": "stand-in", "address": "192.0.2.9/24", "folder": "/srv/vm", "data": "directory"}
+        values["write-mode"] = "WriteThrough"
         manifest = templates.render_manifest(builtin_modules()["kvm"], values | {"move": "live"} | answers, "vm", ["a"])
         (self._spec,) = (o.application.spec for o in load([("kvm", manifest)]).objects if o.HasField("application"))
 
@@ -160,3 +161,46 @@ def test_guest_is_left_to_shut_down_without_a_tunnel(tmp_path: Path) -> None:
     host = Host(tmp_path)
     assert host.send(ERROR="no route") == (1, "the guest shuts down and boots, because no route")
     assert not host.actions()
+
+
+TPM = "<uuid>some</uuid><tpm model='tpm-crb'>\n<backend type='emulator' version='2.0'/>\n</tpm>"
+
+
+@pytest.mark.parametrize(
+    ("xml", "tpm_directory", "refusal"),
+    [
+        ("<nvram template='/usr/VARS.fd'>/var/lib/libvirt/qemu/nvram/a.fd</nvram>", "", "UEFI variables"),
+        ('<os firmware="efi"></os>', "", "UEFI variables"),
+        ("<nvram>DIRECTORY/../a.fd</nvram>", "", "UEFI variables"),
+        ("<nvram template='/usr/VARS.fd'>DIRECTORY/a.fd</nvram>", "", ""),
+        ("<nvram type='file'>\n  <source file='DIRECTORY/a.fd'/>\n</nvram>", "", ""),
+        ("<loader type='pflash' stateless='yes'>/usr/CODE.fd</loader>", "", ""),
+        (TPM, "", "TPM"),
+        (TPM, "/var/lib/libvirt/swtpm/other", "TPM"),
+        (TPM.replace("emulator", "passthrough"), "/var/lib/libvirt/swtpm/some", "TPM"),
+        (TPM + "<serial><source path='/dev/pts/1'/></serial>", "/var/lib/libvirt/swtpm/some", ""),
+        (TPM.replace("/>", "><source type='dir' path='DIRECTORY/tpm'/></backend>"), "", ""),
+        (TPM.replace("/>", "><source type='dir' path='/root/tpm'/></backend>"), "", "TPM"),
+    ],
+)
+def test_guest_boots_only_if_its_firmware_state_moves_with_it(
+    tmp_path: Path, xml: str, tpm_directory: str, refusal: str
+) -> None:
+    host = Host(tmp_path, **{"tpm-folder": tpm_directory})
+    (host.directory / "stand-in.xml").write_text(xml.replace("DIRECTORY", str(host.directory)))
+    status, message = host.start()
+    assert (status, host.actions()) == ((1, []) if refusal else (0, ["start"]))
+    assert refusal in message
+
+
+def test_guest_with_tpm_is_saved_instead_of_migrated(tmp_path: Path) -> None:
+    host = Host(tmp_path)
+    host.set(cpu=TPM)
+    assert ("has a TPM" in host.send()[1], host.actions()) == (True, ["save"])
+
+
+def test_invalid_definition_does_not_delete_the_tpm_state(tmp_path: Path) -> None:
+    host = Host(tmp_path)
+    host.set(cpu=TPM, fail_define_here="", virsh=VIRSH.replace('echo "$1" >>calls', 'echo "$*" >>calls'))
+    assert host.start()[0] == 1
+    assert "undefine stand-in --keep-nvram --keep-tpm" in (host.stub / "calls").read_text()

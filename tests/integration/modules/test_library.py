@@ -54,6 +54,7 @@ def test_module_script_is_valid_posix_shell(script: object) -> None:
 def test_fence_matches_only_the_guest_of_the_group(scope: str, matches: bool) -> None:
     module = builtin_modules()["kvm"]
     values = {"domain": "web", "address": "192.0.2.9/24", "folder": "/srv/vm", "data": "directory", "move": "live"}
+    values["write-mode"] = "WriteThrough"
     (machine,) = (
         obj.application
         for obj in load([(module.name, templates.render_manifest(module, values, "vm", ["n1", "n2"]))]).objects

@@ -9,7 +9,8 @@ from hasys.modules.definition import Module, is_condition_met
 SAMPLE_VALUES = {
     "address": "192.0.2.9/24", "unit": "some.service", "folder": "/srv/some", "cluster": "15/main", "port": "4000",
     "clients": "192.0.2.0/24", "settings": "/etc/some.conf", "device": "/dev/drbd0", "resource": "r0",
-    "home": "/opt/some", "config-folder": "/etc/some",
+    "home": "/opt/some", "config-folder": "/etc/some", "config-file": "/etc/some.cnf",
+    "tpm-folder": "/var/lib/libvirt/swtpm/some",
 }  # fmt: skip
 
 

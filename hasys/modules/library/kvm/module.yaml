@@ -1,5 +1,5 @@
 name: kvm
-version: "4"
+version: "5"
 proven: true
 title: {en: A virtual machine (KVM with libvirt), ko: 가상 머신 (KVM과 libvirt)}
 about:
@@ -16,6 +16,11 @@ parameters:
     type: directory
     default: /srv/machines
     title: {en: "Directory for the disk image; the domain definition is also saved there as NAME.xml", ko: "디스크 이미지가 있는 디렉터리. 정의 파일 NAME.xml도 이곳에 저장됩니다"}
+  - name: tpm-folder
+    type: directory
+    optional: true
+    find: [sh, -c, 'virsh dumpxml --inactive "$0" | grep -q "<backend type=.emulator" && echo "/var/lib/libvirt/swtpm/$(virsh domuuid "$0")"', <domain>]
+    title: {en: "Directory of the emulated TPM's state, /var/lib/libvirt/swtpm/UUID", ko: "에뮬레이션된 TPM의 상태 디렉터리, /var/lib/libvirt/swtpm/UUID"}
   - name: move
     type: choice
     of: [live, save, restart]
@@ -27,6 +32,10 @@ needs:
     else: "libvirt omits characters other than letters, digits, '-' and '.' from the cgroup name, so fencing would not find the guest; rename it with virsh domrename"
   - test: [virsh, version]
     install: [libvirt-daemon-system, qemu-system-x86]
+  - test: [sh, -c, '<file:host-state.sh> moves_with_guest nvram "$@"', needs, <domain>, <folder>]
+    else: "a failover would lose the guest's UEFI variables; shut it down, copy the file in its nvram element to the directory of its disk, and change that path with virsh edit; see 'hasys docs windows-applications'"
+  - test: [sh, -c, '<file:host-state.sh> moves_with_guest tpm "$@"', needs, <domain>, <folder>, <tpm-folder>]
+    else: "a failover would lose the keys in the guest's TPM; use an emulated TPM, and add --set tpm-folder=/var/lib/libvirt/swtpm/UUID with the UUID from virsh domuuid; see 'hasys docs windows-applications'"
 prepare:
   - run: [sh, -c, 'virsh autostart --disable "$0" || true', <domain>]
     undo-if: [sh, -c, 'virsh list --all --autostart --name | grep -qxF -- "$0"', <domain>]
@@ -36,7 +45,8 @@ prepare:
       - -c
       - >-
         virsh shutdown "$0" || exit 0;
-        for n in $(seq 240); do virsh list --name | grep -qx "$0" || exit 0; sleep 1; done; virsh destroy "$0"
+        for n in $(seq 240); do virsh list --name | grep -qx "$0" || exit 0; sleep 1;
+        [ $((n % 15)) != 0 ] || virsh shutdown "$0"; done; virsh destroy "$0"
       - <domain>
     undo-if: [sh, -c, 'virsh list --name | grep -qxF -- "$0"', <domain>]
     undo: [sh, -c, 'virsh list --name | grep -qxF -- "$0" || virsh start "$0"', <domain>]

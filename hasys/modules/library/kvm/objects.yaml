@@ -8,19 +8,27 @@ kind: VirtualIP
 metadata: {name: <group>-ip, group: <group>}
 spec: {address: <address>}
 ---
+when: {tpm-folder: "*"}
+apiVersion: hasys/v1
+kind: ReplicatedDirectory
+metadata: {name: <group>-tpm, group: <group>}
+spec: {path: <tpm-folder>, firstCopy: <here>}
+---
 when: {move: "live,save"}
 apiVersion: hasys/v1
 kind: Application
 metadata: {name: <group>-machine, group: <group>}
 spec:
-  after: [<group>-data]
+  after: [<group>-data, <group>-tpm]
   runsIn:                            # Fencing kills the guest there. libvirt numbers starts with 1 to 5 digits.
     - machine.slice/machine-qemu\x2d?\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d??\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d???\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d????\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d?????\x2d<escaped:domain>.scope
-  start: {command: [sh, -c, "<file:common.sh><file:start.sh>", start, <domain>, <folder>], timeout: 5m}
+  start:
+    command: [sh, -c, "<file:common.sh><file:host-state.sh><file:start.sh>", start, <domain>, <folder>, "<tpm-folder>"]
+    timeout: 5m
   stop: {command: [sh, -c, <file:stop.sh>, stop, <domain>], timeout: 5m}
   status: {command: [sh, -c, <file:status.sh>, status, <domain>]}
   migration:
@@ -35,13 +43,15 @@ apiVersion: hasys/v1
 kind: Application
 metadata: {name: <group>-machine, group: <group>}
 spec:
-  after: [<group>-data]
+  after: [<group>-data, <group>-tpm]
   runsIn:                            # Fencing kills the guest there. libvirt numbers starts with 1 to 5 digits.
     - machine.slice/machine-qemu\x2d?\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d??\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d???\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d????\x2d<escaped:domain>.scope
     - machine.slice/machine-qemu\x2d?????\x2d<escaped:domain>.scope
-  start: {command: [sh, -c, "<file:common.sh><file:start.sh>", start, <domain>, <folder>], timeout: 5m}
+  start:
+    command: [sh, -c, "<file:common.sh><file:host-state.sh><file:start.sh>", start, <domain>, <folder>, "<tpm-folder>"]
+    timeout: 5m
   stop: {command: [sh, -c, <file:stop.sh>, stop, <domain>], timeout: 5m}
   status: {command: [sh, -c, <file:status.sh>, status, <domain>]}

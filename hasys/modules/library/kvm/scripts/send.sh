@@ -56,6 +56,8 @@ if [ "$method" != live ]; then
   :
 elif [ "$storage" != directory ]; then
   failure="it needs a replicated directory"
+elif echo "$xml" | grep -q '<tpm'; then
+  failure="the guest has a TPM, whose state only one server can write"
 elif [ "$state" != running ]; then
   failure="the guest is $state"
 else

@@ -30,6 +30,12 @@ discard_paused_guest || exit 1
   { virsh dumpxml --inactive "$domain" >"$definition.new" && mv "$definition.new" "$definition"; } || exit 1
 define_guest || exit 1
 
+# A device that was added after the installation would keep its state on this server alone.
+moves_with_guest nvram "$domain" "$directory" ||
+  { echo "a failover would lose the guest's UEFI variables; set its nvram in $definition to a file in $directory"; exit 1; }
+moves_with_guest tpm "$domain" "$directory" "$3" ||
+  { echo "a failover would lose the keys in the guest's TPM; set tpm-folder with 'hasys module upgrade'"; exit 1; }
+
 if [ "$method" = saved ]; then
   # After a move that was rolled back, the epoch differs although nothing has run.
   [ "$epoch" = "$HASYS_EPOCH" ] || [ "$signature" = "$(disk_signature)" ] ||
