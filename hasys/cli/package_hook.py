@@ -1,4 +1,4 @@
-"""The program that dpkg and apt run before and after they change packages.
+"""The program that dpkg, apt and dnf run before and after they change packages.
 
 apt runs dpkg several times, and a service can stay stopped in between. An upgrade therefore lasts until the hook of
 apt itself ends it. :mod:`hasys.node.package_hook_files` configures the calls.
@@ -53,7 +53,11 @@ def main() -> int:
         run_action([*args.pids, *(find_frontend() if has_frontend else ())])
     except (HasysError, OSError) as error:
         _print(
-            msg("package_hook.failed", "the package hook failed, and dpkg continues without it: {error}", error=error)
+            msg(
+                "package_hook.failed",
+                "the package hook failed, and the package manager continues without it: {error}",
+                error=error,
+            )
         )
         return 1
     return 0

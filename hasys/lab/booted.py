@@ -56,6 +56,9 @@ fi
 for path in /etc/dpkg/dpkg.cfg.d /etc/apt/apt.conf.d; do  # 'hasys install' writes hooks there
   [ "$2" = whole ] || [ ! -d $path ] || mount -t tmpfs tmpfs $path
 done
+for path in /usr/lib/python3*/site-packages/dnf-plugins; do
+  [ ! -d "$path" ] || mount -t tmpfs tmpfs "$path"
+done
 mount --bind "$disk/systemd" /etc/systemd
 mount --bind /run/targets /usr/lib/systemd/system
 mount -t tmpfs tmpfs /usr/lib/systemd/system-generators

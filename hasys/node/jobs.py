@@ -29,8 +29,11 @@ from hasys.node.remote_certificate import exchange_certificate
 from hasys.node.shared_witness.registry import WORKER_VARIABLE
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, sync_directory
+from hasys.util.install_hints import DNF, detect_package_manager
 
-REBOOT_REQUIRED_FILE = Path("/run/reboot-required")
+REBOOT_REQUIRED_FILES = (Path("/run/reboot-required"), Path("/run/reboot-needed"))
+"""The files with which packages request a reboot on Debian and on SUSE."""
+_DNF_REBOOT_QUERY = ("env", "LC_ALL=C", "timeout", "20", "dnf", "--disablerepo=*", "needs-restarting", "-r")
 KEPT_JOBS = 20
 """The number of jobs whose output stays on the machine."""
 _SCHEDULED_SHUTDOWN_FILE = Path("/run/systemd/shutdown/scheduled")
@@ -122,7 +125,7 @@ class Job:
             is_running=(is_active and not status) or (is_same_boot and _is_shutdown_pending(self._boot_marker)),
             exit_status=int(status) if status.isdecimal() else None,
             has_rebooted=self._directory.exists() and not is_same_boot,
-            needs_reboot=REBOOT_REQUIRED_FILE.exists(),
+            needs_reboot=is_reboot_required(can_query_dnf=bool(status) and is_same_boot),
             log_file=str(log_file),
             output=_read_end(log_file),
         )
@@ -130,6 +133,14 @@ class Job:
     def _has_unit_ended(self) -> bool:
         """Return whether systemd confirms that the unit is gone. It does not respond while it is being upgraded."""
         return _query("systemctl", "show", "--property=ActiveState", "--value", self._unit) in ("inactive", "failed")
+
+
+def is_reboot_required(*, can_query_dnf: bool) -> bool:
+    """Return whether updated packages need a reboot. Only dnf can tell on Red Hat, which takes seconds."""
+    if any(file.exists() for file in REBOOT_REQUIRED_FILES):
+        return True
+    # The exit status does not distinguish this answer from an error.
+    return can_query_dnf and detect_package_manager() == DNF and "Reboot is required" in _query(*_DNF_REBOOT_QUERY)
 
 
 def _is_shutdown_pending(start_marker: Path) -> bool:

@@ -29,7 +29,7 @@ from hasys.workflows.rolling.runner import RollingCallbacks, RollingRunner
 @click.option(
     "--reboot/--no-reboot",
     default=None,
-    help="Reboot each member, or none. Default: reboot if a package asks for it in /run/reboot-required.",
+    help="Reboot each member, or none. Default: reboot if an updated package requires it.",
 )
 @click.option("--skip", "skipped", type=NODE, multiple=True, metavar="NODE", help="Leave a member out. Repeatable.")
 @click.option("--continue", "action", flag_value="continue", help="Continue the run that stopped on this machine.")

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import os
 import re
+import runpy
 import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.config.node_yaml_parser import load
-from hasys.node import package_hook_files
+from hasys.node import jobs, package_hook_files
 from hasys.reconciler import supervision
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import WatchBatch
@@ -43,6 +45,42 @@ def test_install_writes_the_hooks_and_removal_deletes_them(hasys: Run, cluster_d
     assert hook_files(etc) == ["99zz-hasys-demo-n1", "hasys-demo-n1"]
     package_hook_files.remove(load(cluster_dir / "n1/node.yaml"), etc / "systemd/system", print)
     assert hook_files(etc) == []
+
+
+def test_machine_with_dnf_gets_a_plugin_that_brackets_the_transaction(
+    cluster_dir: Path, etc: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plugins = etc.parent / "usr/lib/python3.6/site-packages/dnf-plugins"
+    plugins.mkdir(parents=True)
+    config = load(cluster_dir / "n1/node.yaml")
+    monkeypatch.setattr(package_hook_files, "detect_package_manager", lambda: "dnf")
+    package_hook_files.install(config, etc / "systemd/system", print)
+    assert hook_files(etc) == []
+
+    commands: list[str] = []
+    monkeypatch.setitem(sys.modules, "dnf", Mock(Plugin=object))
+    monkeypatch.setattr("subprocess.call", lambda command, shell: commands.append(command))
+    plugin = runpy.run_path(str(plugins / "hasys-demo-n1.py"))["Hasys"]()
+    for root in ("/mnt", "/"):
+        plugin.base = Mock(conf=Mock(installroot=root, downloadonly=False, assumeno=False))
+        plugin.resolved()
+        plugin.transaction()
+    assert re.findall(r"(\w+) \$PPID", "".join(commands)) == ["begin", "end"]
+
+    package_hook_files.remove(config, etc / "systemd/system", print)
+    assert list(plugins.iterdir()) == []
+
+
+@pytest.mark.parametrize(("answer", "is_required"), [("Reboot is required to", True), ("No such command", False)])
+def test_dnf_decides_whether_an_upgrade_needs_a_reboot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: str, is_required: bool
+) -> None:
+    (tmp_path / "dnf").write_text(f"#!/bin/sh\necho {answer}; exit 1")
+    (tmp_path / "dnf").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
+    monkeypatch.setattr(jobs, "detect_package_manager", lambda: "dnf")
+    monkeypatch.setattr(jobs, "REBOOT_REQUIRED_FILES", ())
+    assert jobs.is_reboot_required(can_query_dnf=True) is is_required
 
 
 def test_hook_that_fails_does_not_fail_dpkg(cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
