@@ -97,6 +97,8 @@ nav:
           - guides/postgresql-layouts.md
           - guides/postgresql-two-nodes.md
           - guides/kvm.md
+          - guides/windows-applications.md
+          - guides/red-hat.md
           - guides/directories.md
           - guides/drbd.md
           - guides/shared-disk.md

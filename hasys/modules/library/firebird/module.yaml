@@ -1,5 +1,5 @@
 name: firebird
-version: "3"
+version: "4"
 title: {en: Firebird, ko: Firebird}
 proven: true
 include: [storage, config, cloud, address-check]
@@ -15,7 +15,7 @@ parameters:
   - name: folder
     type: directory
     default: /var/lib/firebird/3.0
-    find: [sh, -c, "ls -d /var/lib/firebird/[0-9]* | tail -n 1"]
+    find: [sh, -c, "ls -d /var/lib/firebird /var/lib/firebird/[0-9]* 2>/dev/null | tail -n 1"]
     title: {en: "Directory for the databases and user accounts (security3.fdb)", ko: "데이터베이스와 사용자(security3.fdb)가 있는 디렉터리"}
   - name: port
     type: port
@@ -33,7 +33,7 @@ needs:
     install: [firebird3.0-server]
 listens:
   - port: <port>
-    addresses: [sh, -c, 'file="$0/${1##*/}/firebird.conf"; sed -n "s/^RemoteBindAddress *= *\([^ #]*\).*/\1/p" "$file" | tail -n 1; echo "$file"', /etc/firebird, <folder>]
+    addresses: [sh, -c, 'file="$0/${1##*/}/firebird.conf"; [ -e "$file" ] || file=$0/firebird.conf; sed -n "s/^RemoteBindAddress *= *\([^ #]*\).*/\1/p" "$file" | tail -n 1; echo "$file"', /etc/firebird, <folder>]
     setting: RemoteBindAddress =
 prepare:
   - run: [systemctl, disable, --now, <unit>]

@@ -8,12 +8,18 @@ kind: VirtualIP
 metadata: {name: <group>-ip, group: <group>}
 spec: {address: <address>}
 ---
+when: {config-file: "*"}
+apiVersion: hasys/v1
+kind: ConfigFile
+metadata: {name: <group>-config-file, group: <group>}
+spec: {path: <config-file>}
+---
 apiVersion: hasys/v1
 kind: SystemdUnit
 metadata: {name: <group>-server, group: <group>}
 spec:
   unit: <unit>
-  after: [<group>-data, <group>-config, <group>-ip]
+  after: [<group>-data, <group>-config, <group>-config-file, <group>-ip]
   startTimeout: 10m                   # Includes crash recovery.
 ---
 # Checks that the database responds to queries. If it does not, hasys restarts it and then fails the group over.

@@ -1,5 +1,5 @@
 name: redis
-version: "4"
+version: "5"
 title: {en: Redis or Valkey, ko: Redis 또는 Valkey}
 about:
   en: "What 'appendonly yes' has written is on the other server too. Without it a failover loses what came since the last snapshot."
@@ -10,7 +10,13 @@ parameters:
   - name: unit
     type: unit
     default: redis-server.service
-    find: [sh, -c, "for u in redis-server valkey-server redis valkey; do systemctl cat $u.service >/dev/null 2>&1 && echo $u.service && exit; done; exit 1"]
+    find:
+      - sh
+      - -c
+      - |
+        for u in redis-server valkey-server redis valkey; do systemctl cat $u.service >/dev/null 2>&1 && echo $u.service && exit; done
+        # SUSE has only instances of a template.
+        systemctl list-units --all --plain --no-legend 'redis@*.service' 'valkey@*.service' | awk '{ print $1 }'
     title: {en: Service name, ko: 서비스 이름}
   - name: address
     type: address
@@ -18,7 +24,14 @@ parameters:
   - name: folder
     type: directory
     default: /var/lib/redis
-    find: [sh, -c, "cat /etc/redis/redis.conf /etc/valkey/valkey.conf /etc/redis.conf 2>/dev/null | sed -n 's/^dir  *//p' | tail -n 1"]
+    find:
+      - sh
+      - -c
+      - |
+        file=$(systemctl show -p ExecStart "$0" | grep -o '/[^ ]*\.conf' | head -n 1)
+        cat ${file:-/etc/redis/redis.conf /etc/valkey/valkey.conf /etc/redis.conf} 2>/dev/null |
+          sed -n 's/^dir  *//p' | tail -n 1 | tr -d '"' | sed 's,/$,,'
+      - <unit>
     title: {en: Data directory, ko: 데이터 디렉터리}
   - name: port
     type: port

@@ -1,5 +1,5 @@
 name: samba
-version: "2"
+version: "3"
 title: {en: Windows shares (Samba), ko: 윈도우 공유 (Samba)}
 proven: true
 include: [storage, cloud, address-check]
@@ -14,13 +14,13 @@ parameters:
   - name: clients
     title: {en: "Allowed client network, for example 192.0.2.0/24", ko: "허용할 클라이언트 네트워크, 예: 192.0.2.0/24"}
 needs:
-  - test: [systemctl, cat, smbd.service]
+  - test: [sh, -c, "systemctl cat smbd.service || systemctl cat smb.service"]     # Red Hat and SUSE use the second name.
     install: [samba]
 listens:
   - {port: 445, setting: bind interfaces only = no}
 prepare:
   - run: [sh, -c, "grep -q '^include = /run/hasys/smb.conf' /etc/samba/smb.conf || echo 'include = /run/hasys/smb.conf' >>/etc/samba/smb.conf"]
-  - run: [systemctl, enable, --now, smbd.service]
+  - run: [sh, -c, "u=smbd.service; systemctl cat $u >/dev/null 2>&1 || u=smb.service; systemctl enable --now $u"]
 notes:
   en: "Clients open \\\\<address>\\<group>-share. Users and passwords (smbpasswd) are not replicated; keep them identical on all servers."
   ko: "클라이언트는 \\\\<address>\\<group>-share 로 엽니다. 사용자와 암호(smbpasswd)는 복제되지 않으므로 모든 노드에서 동일하게 유지하십시오."

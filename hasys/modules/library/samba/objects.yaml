@@ -23,4 +23,4 @@ spec:
   interval: 1s
   failures: 2
   action: Restart
-  restart: {command: [systemctl, restart, smbd.service]}
+  restart: {command: [sh, -c, "u=smbd.service; systemctl cat $u >/dev/null 2>&1 || u=smb.service; systemctl restart $u"]}

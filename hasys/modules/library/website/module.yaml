@@ -1,5 +1,5 @@
 name: website
-version: "2"
+version: "3"
 title: {en: "A web server with its files (nginx or Apache)", ko: "웹 서버와 그 파일 (nginx 또는 Apache)"}
 proven: true
 include: [storage, config, cloud, address-check]
@@ -14,6 +14,15 @@ parameters:
   - name: folder
     type: directory
     default: /var/www
+    find:                      # The usual directories of Debian and Red Hat, of SUSE, and of Red Hat's nginx.
+      - sh
+      - -c
+      - |
+        case $0 in nginx*) roots=$(nginx -T 2>/dev/null | grep -E '^[^#]*\broot[[:space:]]') ;; esac
+        for d in /var/www /srv/www /usr/share/nginx/html; do
+          [ ! -d $d ] || case ${roots-$d} in *$d*) echo $d ;; esac
+        done
+      - <unit>
     title: {en: Web content directory, ko: 웹 콘텐츠 디렉터리}
   - name: settings
     type: path
@@ -34,6 +43,9 @@ parameters:
 needs:
   - test: [systemctl, cat, <unit>]
     install: [nginx]
+  - test: [systemctl, cat, <unit>]     # The same command, so this advice replaces the previous one.
+    install: [apache2]
+    when: {unit: "apache2.service,httpd.service"}
 listens:
   - {port: <port>, setting: listen <port>}
 prepare:

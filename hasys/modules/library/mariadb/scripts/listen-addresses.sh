@@ -1,7 +1,7 @@
 # Prints the addresses to which the option "bind" or "networking" restricts the server, and the files that set it.
 # A unit that passes its own options overrides the files, so nothing is known then.
 systemctl show -p ExecStart -p Environment "$1" 2>/dev/null | grep -qE -- '--(bind.address|defaults-)' && exit 0
-options=$($(command -v mariadbd || command -v mysqld || echo /usr/sbin/mysqld) --print-defaults | tr ' _' '\n-')
+options=$($(PATH=$PATH:/usr/sbin:/usr/libexec; command -v mariadbd || command -v mysqld) --print-defaults | tr ' _' '\n-')
 if [ "$2" = bind ]; then
   name='bind[-_]address'
   echo "$options" | sed -n 's/^--bind-address=//p' | tail -n 1 | tr , '\n'

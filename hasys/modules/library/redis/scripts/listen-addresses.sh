@@ -10,7 +10,7 @@ if [ "$2" = bind ]; then
   last bind | tr ' ' '\n' | sed 's/^-//; s/^::\*$/::/'
 elif [ "$(last protected-mode)" = yes ] && [ -z "$(last requirepass)$(last aclfile)$(last user)" ]; then
   # Before Redis 7, a bind directive turns the protected mode off.
-  case $(redis-server --version 2>/dev/null) in *" v="[3-6].*) [ -z "$(last bind)" ] || exit 0 ;; esac
+  case $(PATH=$PATH:/usr/sbin; redis-server --version 2>/dev/null) in *" v="[3-6].*) [ -z "$(last bind)" ] || exit 0 ;; esac
   echo localhost
 fi
 echo "$file"
