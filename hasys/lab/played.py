@@ -77,7 +77,7 @@ class Play:
         self._data_dirs = [
             self._variables[parameter.name]
             for parameter in module.parameters
-            if is_replicated_directory and parameter.type == "directory"
+            if is_replicated_directory and parameter.type == "directory" and self._variables.get(parameter.name)
         ]
         self._ack_log = cluster.lab.record.data / "acknowledged"
         self.active = ""
