@@ -42,7 +42,7 @@ FOREIGN_TEXT = frozenset({
     ' in file "{}" line \\d+', "skipping missing", "command line", "configuration file",
     "nowhere to listen|should not run as root",
     "cd .", "exit 0",
-    "administrator command",
+    "administrator command", "Reboot is required",
     "Channel ipv([46])\\n\\s+State:\\s+UP",
     "diversion ", "installed ",
     "Error: ", "No such file or directory", "^\\s*chain in_(\\S+) \\{", "elements = {", "scope global",

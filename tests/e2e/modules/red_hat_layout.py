@@ -36,7 +36,9 @@ exec "$@"
 """Gives a machine a /usr of its own, without Debian's units, and then runs its other arguments."""
 
 _COMMON = """
-: >/var/lib/dpkg/status
+rm /var/lib/dpkg/status
+mkdir -p /etc/rpm /var/lib/rpm
+echo '%_dbpath /var/lib/rpm' >/etc/rpm/macros
 unit() {
   printf '[Service]\\n%b\\n[Install]\\nWantedBy=multi-user.target\\n%b\\n' "$2" "$3" >/etc/systemd/system/$1.service
   systemctl daemon-reload

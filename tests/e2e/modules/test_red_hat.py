@@ -66,7 +66,8 @@ def test_dnf_upgrades_a_package_with_replicated_configuration(play: RedHatPlay) 
         machine.run(*DNF, "install", "/root/noarch/site-1-1.noarch.rpm", timeout=PROGRESS)
         config = play.cluster.folder / machine.name / "node.yaml"
         machine.run(*hasys_command(), "install", "--config", str(config), "--start", timeout=PROGRESS)
-    play.install("--yes")
+    protect = play.cluster.command("protect", "httpd", "--group", "website", "--address", "10.77.0.100", "--yes")
+    print(active.run(*protect, timeout=PROGRESS))
     play.begin()
     upgrade = ("upgrade", "/root/noarch/site-2-1.noarch.rpm")
     with pytest.raises(LabError):
@@ -80,3 +81,5 @@ def test_dnf_upgrades_a_package_with_replicated_configuration(play: RedHatPlay) 
     assert "ResourceRestarted" not in play.cluster.hasys("events", "--limit", "100")
     assert not play.strike("move").lost
     assert standby.run("cat", "/etc/httpd/conf.d/site.conf") == "# 2\n"
+    print(play.cluster.hasys("diff", "website", timeout=PROGRESS))
+    print(play.cluster.hasys("drill", "website", timeout=PROGRESS))
