@@ -107,9 +107,10 @@ def validate_and_render_command(module: Module, request: pb.MakeRequest) -> pb.M
 def _needs_autodetection(parameter: Parameter) -> bool:
     """Return whether a module parameter left empty must be detected on the server instead of taking the default.
 
-    With a guessed directory, for example, the wrong data would be replicated and the right data lost.
+    With a guessed directory, for example, the wrong data would be replicated and the right data lost. A parameter that
+    is both optional and advanced names something that most servers do not have.
     """
-    return bool(parameter.find) and parameter.type != "choice"
+    return bool(parameter.find) and parameter.type != "choice" and not (parameter.optional and parameter.advanced)
 
 
 def _install_command(module: Module, request: pb.MakeRequest, answers: Mapping[str, str]) -> str:

@@ -19,6 +19,7 @@ parameters:
   - name: tpm-folder
     type: directory
     optional: true
+    advanced: true
     find: [sh, -c, 'virsh dumpxml --inactive "$0" | grep -q "<backend type=.emulator" && echo "/var/lib/libvirt/swtpm/$(virsh domuuid "$0")"', <domain>]
     title: {en: "Directory of the emulated TPM's state, /var/lib/libvirt/swtpm/UUID", ko: "에뮬레이션된 TPM의 상태 디렉터리, /var/lib/libvirt/swtpm/UUID"}
   - name: move

@@ -40,6 +40,7 @@ parameters:
     type: path
     when: {config: replicated}
     optional: true
+    advanced: true
     find: [sh, -c, 'test -f /etc/my.cnf && test -s /etc/my.cnf && test ! -L /etc/my.cnf && ! grep -qis "^[^#]*password *=" /etc/my.cnf && echo /etc/my.cnf']
     title: {en: "Configuration file outside that directory to synchronize, for example /etc/my.cnf", ko: "설정 디렉터리 밖에 있는 동기화할 설정 파일, 예: /etc/my.cnf"}
 needs:
