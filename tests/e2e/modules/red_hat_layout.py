@@ -48,12 +48,13 @@ unit() {
 
 _MARIADB = f"""
 rm -rf /etc/mysql /var/lib/mysql/*
-install -d -o mysql -g mysql /var/log/mariadb
+install -d -o mysql -g mysql /var/log/mariadb /var/cache/mariadb
 chown mysql: /var/lib/mysql
 printf '[client-server]\\nsocket=/var/lib/mysql/mysql.sock\\n!includedir /etc/my.cnf.d\\n' >/etc/my.cnf
 printf '[mysqld]\\ndatadir=/var/lib/mysql\\nlog-error=/var/log/mariadb/mariadb.log\\nskip-name-resolve\\n' \\
   >/etc/my.cnf.d/mariadb-server.cnf
-mariadb-install-db --user=mysql --skip-test-db --force >/dev/null
+echo tmpdir=/var/cache/mariadb >>/etc/my.cnf.d/mariadb-server.cnf  # The machines share /tmp.
+mariadb-install-db --user=mysql --skip-test-db --force
 unit mariadb 'Type=notify\\nUser=mysql\\nUMask=007\\nRestart=on-abort
 ExecStart=/usr/libexec/mariadbd --basedir=/usr' \\
   'Alias=mysql.service mysqld.service'

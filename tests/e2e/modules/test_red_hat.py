@@ -82,4 +82,3 @@ def test_dnf_upgrades_a_package_with_replicated_configuration(play: RedHatPlay) 
     assert not play.strike("move").lost
     assert standby.run("cat", "/etc/httpd/conf.d/site.conf") == "# 2\n"
     print(play.cluster.hasys("diff", "website", timeout=PROGRESS))
-    print(play.cluster.hasys("drill", "website", timeout=PROGRESS))
