@@ -268,6 +268,7 @@ nav:
           - development/decisions/0060-write-back-directories.md
           - development/decisions/0061-speed-of-replicated-directories.md
           - development/decisions/0062-live-migration.md
+          - development/decisions/0063-filter-without-egress-hook.md
           - development/decisions/0064-cgroup-v1.md
           - development/decisions/0068-windows.md
   - 한국어:

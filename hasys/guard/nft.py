@@ -85,6 +85,7 @@ class Nft:
         return output.decode(errors="replace")
 
     def close(self) -> None:
+        """Free the context. libnftables 0.9.8 aborts if two contexts that existed at the same time are both freed."""
         self._lib.nft_ctx_free(self._ctx)
         self._ctx = None
 

@@ -70,6 +70,7 @@ class FarmNode:
         nft, self.route, live, buckets = Nft(), RouteNetlink(), NftElements(table), NftElements(table, INET)
         interfaces = FarmInterfaces(self.route, self.directory / "carriers")
         self.address_filter = AddressFilter(nft, live, table, time.monotonic)
+        self.address_filter.probe()
         self.filter = NftFarmFilter(nft, buckets, table, self.route, interfaces)
         self._closeables = [nft, self.route, live, buckets, interfaces]
 
