@@ -10,8 +10,7 @@ import re
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass
-from mimetypes import guess_type
-from pathlib import Path
+from pathlib import Path, PureWindowsPath
 from urllib.parse import quote, urlsplit
 
 from google.protobuf.json_format import MessageToJson, Parse, ParseError
@@ -36,6 +35,7 @@ from hasys.manager.translation import LANGUAGE_HEADER, LANGUAGE_PARAMETER, trans
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, Unavailable
+from hasys.portable.media_types import guess_media_type
 
 log = logging.getLogger("hasys.manager")
 
@@ -236,8 +236,11 @@ class Routes:
 
 def _find_file(directory: Path, name: str) -> Path | None:
     """Return the path of a file below ``directory`` that exists in plain or in compressed form, or else None."""
+    name = name.replace("\0", "")
+    if PureWindowsPath(name).anchor:  # Windows would log in to the server of a UNC path in order to resolve it.
+        return None
     try:
-        path = (directory / name.replace("\0", "")).resolve()
+        path = (directory / name).resolve()
         if directory.resolve() in path.parents and (_gzipped(path).is_file() or path.is_file()):
             return path
     except OSError:  # for example, the name is too long
@@ -253,7 +256,7 @@ def _gzipped(path: Path) -> Path:
 def _file_response(path: Path, request_headers: Headers, cache_control: str) -> Response:
     """Return a file in an encoding that the client accepts, or status 304 if the client's cached copy is current."""
     headers = {**SECURITY_HEADERS, "Cache-Control": cache_control, "Vary": "Accept-Encoding"}
-    media_type = guess_type(path.name)[0]
+    media_type = guess_media_type(path.name)
     if _gzipped(path).is_file():
         path = _gzipped(path)
         if "gzip" not in request_headers.get("Accept-Encoding", ""):
