@@ -27,6 +27,7 @@ from hasys.node.init_validation import api_endpoints
 from hasys.node.member_machine_verification import filter_local_addresses
 from hasys.node.shared_witness.registry import explain_unshareable, tcp_endpoints
 from hasys.portable import IS_WINDOWS
+from hasys.portable import files as portable_files
 from hasys.portable.sockets import is_port_in_use
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file, exclusive_lock, replace_file, sync_directory
 from hasys.workflows.progress import ProgressCallback
@@ -185,7 +186,7 @@ class JoinAttempt:
             self._write_staging(staging_dir, introduction, files)
             for name in ("client", introduction.member):  # The member directory comes last and marks completion.
                 shutil.rmtree(cluster_dir / name, ignore_errors=True)
-                (staging_dir / name).rename(cluster_dir / name)
+                portable_files.replace(staging_dir / name, cluster_dir / name)
             sync_directory(cluster_dir)
             sync_directory(cluster_dir.parent)
         except OSError as e:

@@ -69,7 +69,7 @@ else:
         os.fdatasync(descriptor)
 
     def replace(source: Path, target: Path) -> None:
-        """Rename a file atomically. This process must not have ``target`` open."""
+        """Rename a file or a directory atomically. This process must not have ``target`` open."""
         source.replace(target)
 
     def sync_directory(directory: Path) -> None:

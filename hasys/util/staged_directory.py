@@ -25,7 +25,7 @@ def staged_settings_directory(directory: Path) -> Iterator[Path]:
         for path in (staging, *staging.iterdir()):
             portable_files.copy_owner(directory.parent, path)  # root may enroll a manager that runs as another user
         sync_directory(staging)
-        staging.rename(directory)
+        portable_files.replace(staging, directory)
         sync_directory(directory.parent)
     finally:
         shutil.rmtree(staging, ignore_errors=True)
