@@ -33,6 +33,8 @@ for line in open("requirements.lock").read().replace("\\\n", " ").splitlines():
         print(f"{requirement.name}{requirement.specifier} --hash{hashes}")
 PYTHON
     "$python" -m pip download -qq --no-deps --platform win_amd64 --python-version $version -d $root/wheels -r $root/requirements.txt
+    # PySyncObj is pure Python but has no wheel. Building it uses CopyFile2, which Wine 8 lacks.
+    "$python" -m pip wheel -qq --no-deps --no-build-isolation -w $root/wheels $root/wheels/pysyncobj-*.tar.gz
     cp requirements.lock $root/requirements.lock
 }
 cmp -s requirements.lock $root/requirements.lock || download_wheels

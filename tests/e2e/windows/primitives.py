@@ -6,11 +6,14 @@ import socket
 import sys
 import tempfile
 import threading
+from contextlib import suppress
 from pathlib import Path
 
 from hasys.model.errors import Refused
+from hasys.portable import files as portable_files
 from hasys.portable import sockets
 from hasys.portable.windows import server
+from hasys.store.leader.lease_sockets import bind_socket
 from hasys.store.log.file_operations import LogDirectory, replace_atomically
 from hasys.util import files
 from hasys.util.role_lock import RoleLock
@@ -35,6 +38,11 @@ threading.Timer(0.1, key.open().close).start()
 files.replace_file(key, b"new")
 files.check_private(key)
 
+staged = directory / "staged"
+staged.mkdir()
+threading.Timer(0.1, (staged / "scanned").open("wb").close).start()
+portable_files.replace(staged, directory / "final")
+
 role = RoleLock(directory / "run", "store")
 role.acquire()
 assert RoleLock(directory / "run", "store").holder().pid == os.getpid()
@@ -46,6 +54,28 @@ except Refused:
 
 with socket.create_server(("127.0.0.1", 0)) as listener:
     assert sockets.is_port_in_use(*listener.getsockname())
+
+
+async def receive_after_unreachable_port() -> None:
+    """Windows reports an ICMP error for an earlier datagram as an error of the next receive call."""
+    received = asyncio.Event()
+    with bind_socket("127.0.0.1", 0) as gone:
+        closed_address = gone.getsockname()
+    with bind_socket("127.0.0.1", 0) as sock:
+
+        def on_readable() -> None:
+            with suppress(OSError):
+                sock.recvfrom(100)
+                received.set()
+
+        asyncio.get_running_loop().add_reader(sock, on_readable)
+        sock.sendto(b"lost", closed_address)
+        sock.sendto(b"delivered", sock.getsockname())
+        await asyncio.wait_for(received.wait(), 30)
+        asyncio.get_running_loop().remove_reader(sock)
+
+
+server.run_event_loop(receive_after_unreachable_port())
 
 
 async def suspend() -> None:

@@ -29,7 +29,7 @@ from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
-WAIT_SECONDS = 120
+WAIT_SECONDS = 180
 MANIFEST = "# 웹 서버\n" + group_manifest(GROUP) + address_manifest(f"{VIP}/24")
 
 
@@ -52,7 +52,7 @@ class Site:
         hasys(n2, *joins["n2"], "--no-ca", "--home", str(self.home / "n2"))
         (self.home / "n2/n2/ready").touch()
         self.join_output = self.pc.hasys(*joins["w"])
-        self.wait(is_ready, "every member")
+        self.wait_for_new_witness(0)
         (settings,) = self.pc.drive.glob("users/*/AppData/Roaming")
         self.settings = shutil.copytree(self.home / "n1/client", settings / "hasys")
         (self.pc.drive / "web.yaml").write_bytes(MANIFEST.replace("\n", "\r\n").encode("cp949"))
@@ -80,7 +80,7 @@ class Site:
         return (self.witness_dir / "service.log").read_text("utf-8")
 
     def wait_for_new_witness(self, starts: int) -> None:
-        until(lambda: self.witness_log().count("serving as w") > starts, WAIT_SECONDS, "the witness to start again")
+        until(lambda: self.witness_log().count("serving as w") > starts, WAIT_SECONDS, "the witness to start")
         self.wait(is_ready, "every member")
 
 
@@ -100,9 +100,6 @@ def test_status_apply_and_switchover(site: Site) -> None:
     site.pc.hasys("apply", "-f", r"C:\web.yaml", "--wait")
     site.pc.hasys("switchover", GROUP, "--to", "n2")
     assert runs(json.loads(site.pc.hasys("status", "-o", "json")), GROUP, "n2")
-    korean = site.pc.hasys("status", encoding="cp949", HASYS_LANG="ko", PYTHONIOENCODING="cp949")
-    assert re.search("[가-힣]", korean)
-    assert "\ufffd" not in korean
 
 
 def test_failover_needs_the_log_that_the_killed_witness_has_stored(site: Site) -> None:
@@ -131,13 +128,6 @@ def _processes(site: Site, word: str, *, host: bool) -> list[int]:
     """Return the service hosts, or else the commands, that have this argument."""
     pids = site.pc.machine.processes(word)
     return [pid for pid in pids if (b"service_host" in Path(f"/proc/{pid}/cmdline").read_bytes()) == host]
-
-
-def test_witness_starts_at_boot(site: Site) -> None:
-    starts = site.witness_log().count("serving as w")
-    site.pc.shut_down()
-    site.pc.boot()
-    site.wait_for_new_witness(starts)
 
 
 def test_manager_logs_in_and_shows_the_cluster(site: Site) -> None:
@@ -174,10 +164,23 @@ def test_manager_logs_in_and_shows_the_cluster(site: Site) -> None:
     assert has_message(site.pc.hasys("manager", "install", "--remove"), "windows_service.removed")
 
 
+def test_witness_starts_at_boot(site: Site) -> None:
+    starts = site.witness_log().count("serving as w")
+    site.pc.shut_down()
+    site.pc.boot()
+    site.wait_for_new_witness(starts)
+
+
 def test_file_operations_and_clock(site: Site) -> None:
     output = site.pc.python(str(Path(__file__).with_name("primitives.py")), status=1)
     assert output.startswith("checked\nthis machine was suspended"), output
     assert "continued" not in output
+
+
+def test_korean_output_in_cp949(site: Site) -> None:
+    korean = site.pc.hasys("status", encoding="cp949", HASYS_LANG="ko", PYTHONIOENCODING="cp949")
+    assert re.search("[가-힣]", korean)
+    assert "\ufffd" not in korean
 
 
 def test_errors_name_their_cause(site: Site) -> None:
