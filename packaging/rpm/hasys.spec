@@ -2,7 +2,6 @@
 %global __os_install_post %{nil}
 %global debug_package %{nil}
 %global _build_id_links none
-%global _binary_payload w10.zstdio
 %global _buildhost localhost
 %global use_source_date_epoch_as_buildtime 1
 %global clamp_mtime_to_source_date_epoch 1
@@ -13,8 +12,9 @@ Release: 1
 Summary: Keeps a service running when its server dies
 License: Apache-2.0
 AutoReqProv: no
-Requires: (python(abi) = 3.11 or python(abi) = 3.12 or python(abi) = 3.13 or python(abi) = 3.14)
-Requires: libnftables.so.1()(64bit), libstdc++.so.6()(64bit), util-linux
+Requires: (python(abi) = 3.11 or python(abi) = 3.12 or python(abi) = 3.13 or python(abi) = 3.14 or hasys-python)
+Requires: libc.so.6(GLIBC_2.28)(64bit), libgcc_s.so.1()(64bit), libstdc++.so.6()(64bit)
+Requires: libnftables.so.1()(64bit), libz.so.1()(64bit), util-linux
 Recommends: iproute, kmod, nftables, systemd
 
 %description
@@ -56,7 +56,7 @@ fi
 %postun
 [ "$1" -gt 0 ] || rm -rf /usr/lib/hasys
 
-%transfiletriggerin -- /usr/bin/python3
+%transfiletriggerin -- /usr/bin/python3 /usr/lib/hasys-python
 /usr/lib/hasys/package python || :
 
 %transfiletriggerpostun -- /usr/bin/python3

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import platform
 import re
 import subprocess
 import sys
 import tomllib
+import zipfile
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -13,16 +15,18 @@ import pytest
 
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.cli.main import COMMANDS
-from tools.packages import Release, client, manpages, shrink, tree
+from tools.packages import Release, client, elf, manpages, shrink, tree
+from tools.packages.wheels import ANY_PYTHON
 
 RELEASE = Release("1.2.3", "x86_64", 0)
 SCRIPTS = ["debian/preinst", "debian/postinst", "debian/prerm", "debian/postrm", "home/package", "home/choose-python"]
+SCRIPTS += ["python/debian/postinst", "python/debian/prerm", "python/debian/postrm"]
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_package_script_has_no_placeholder_or_syntax_error(script: str) -> None:
     text = RELEASE.render_template(script)
-    assert "@" not in text
+    assert not re.search(r"@[A-Z_]+@", text)
     result = subprocess.run(["sh", "-n"], input=text, text=True, capture_output=True, check=False)
     assert (result.returncode, result.stderr) == (0, "")
 
@@ -75,6 +79,17 @@ def test_upgrade_restarts_manager_and_notifier_that_run_from_the_package(
     assert calls.read_text().splitlines()[1:] == [*restart, "python -I -m hasys renew"]
 
 
+def test_libraries_install_nothing_outside_the_directory_of_hasys(tmp_path: Path) -> None:
+    """rpmbuild fails on a file that the spec file does not list, and dpkg on a file of another package."""
+    for name in ("hasys", "library"):
+        with zipfile.ZipFile(tmp_path / f"{name}.whl", "w") as wheel:
+            wheel.writestr(f"{name}/__init__.py", "")
+            wheel.writestr(f"{name}-1.data/data/share/man/man1/{name}.1", "")
+    tree.build(tmp_path / "root", tmp_path / "hasys.whl", {ANY_PYTHON: [tmp_path / "library.whl"]}, 0)
+    assert [page.name for page in (tmp_path / "root/usr/share/man/man1").iterdir()] == ["hasys.1.gz"]
+    assert (tmp_path / "root/usr/lib/hasys/lib/all/library/__init__.py").exists()
+
+
 def test_files_shared_between_python_versions_are_packaged_once(tmp_path: Path) -> None:
     texts = {"python3.11/a.py": "x" * 3000, "python3.12/a.py": "x" * 3000, "python3.12/b.py": "y" * 3000}
     for name, text in texts.items():
@@ -98,9 +113,12 @@ class FakeRoot:
         path.write_text(text)
         path.chmod(0o755)
 
+    def render(self, script: str) -> str:
+        return re.sub(r"(?<!\w)/(usr|etc|var|run)/", rf"{self.root}/\1/", RELEASE.render_template(script))
+
     def run(self, script: str, *args: str) -> subprocess.CompletedProcess[str]:
-        text = re.sub(r"(?<!\w)/(usr|etc|var|run)/", rf"{self.root}/\1/", RELEASE.render_template(script))
-        return subprocess.run(["sh", "-s", "-", *args], input=text, text=True, capture_output=True, check=False)
+        command = ["sh", "-s", "-", *args]
+        return subprocess.run(command, input=self.render(script), text=True, capture_output=True, check=False)
 
 
 @pytest.fixture
@@ -129,6 +147,74 @@ def test_python_is_linked_by_version_so_that_repointing_python3_has_no_effect(
         fake_root.add_file(f"usr/bin/python{version}")
     assert fake_root.run("home/choose-python").returncode == 0
     assert (fake_root.root / "usr/lib/hasys/bin/python").readlink() == fake_root.root / f"usr/bin/python{expected}"
+
+
+PRIVATE_PYTHON = "usr/lib/hasys-python/bin/python3.11"
+RELEASE_CANDIDATE = (
+    f'#!/bin/sh\nexec {sys.executable} -S -c "import sys, types;'
+    " sys.version_info = types.SimpleNamespace(releaselevel='candidate'); $3\"\n"
+)
+
+
+@pytest.mark.parametrize(
+    ("system_python", "expected"),
+    [(None, PRIVATE_PYTHON), (RELEASE_CANDIDATE, PRIVATE_PYTHON), ("#!/bin/sh\n", "usr/bin/python3.11")],
+    ids=["none", "release candidate", "final release"],
+)
+def test_private_python_is_used_only_without_a_final_release_from_the_distribution(
+    fake_root: FakeRoot, system_python: str | None, expected: str
+) -> None:
+    fake_root.add_file(PRIVATE_PYTHON)
+    if system_python:
+        fake_root.add_file("usr/bin/python3.11", system_python)
+    assert fake_root.run("home/choose-python").returncode == 0
+    assert (fake_root.root / "usr/lib/hasys/bin/python").readlink() == fake_root.root / expected
+    assert fake_root.run("home/choose-python", "--system").returncode == (expected == PRIVATE_PYTHON)
+    assert (fake_root.root / "usr/lib/hasys/bin/python").readlink() == fake_root.root / expected
+
+
+def test_processes_restart_once_for_each_change_of_the_private_python(fake_root: FakeRoot) -> None:
+    def count_restarts(action: str) -> int:
+        result = fake_root.run("home/package", action)
+        assert (result.returncode, result.stderr) == (0, "")
+        return result.stdout.count("-m hasys renew")
+
+    python, build_id = '#!/bin/sh\necho "$*"\n', "usr/lib/hasys-python/build-id"
+    fake_root.add_file("usr/lib/hasys/choose-python", fake_root.render("home/choose-python"))
+    fake_root.add_file("etc/hasys/shop/n1/node.yaml")
+    fake_root.add_file(PRIVATE_PYTHON, python)
+    fake_root.add_file(build_id, "first")
+    assert (count_restarts("installed"), count_restarts("python")) == (1, 0)
+    fake_root.add_file(build_id, "second")
+    assert (count_restarts("python"), count_restarts("python")) == (1, 0)
+    fake_root.add_file("usr/bin/python3.11", python)
+    assert (count_restarts("python"), count_restarts("python")) == (1, 0)
+    fake_root.add_file(build_id, "unused")
+    assert count_restarts("python") == 0
+
+
+@pytest.mark.parametrize(
+    ("binary", "problems"),
+    [
+        (elf.Binary("x86_64", ("libc.so.6",), ("GLIBC_2.2.5", "GLIBC_2.28", "GLIBCXX_3.4.9", "OPENSSL_3.0.0")), []),
+        (elf.Binary("aarch64", (), ()), ["is built for aarch64"]),
+        (elf.Binary("x86_64", ("libicuuc.so.78",), ()), ["needs libicuuc.so.78"]),
+        *(
+            (elf.Binary("x86_64", (), (version,)), [f"needs {version}"])
+            for version in ("GLIBC_2.29", "GLIBC_ABI_DT_RELR", "GLIBCXX_3.4.26", "CXXABI_1.3.13", "GCC_12.0.0")
+        ),
+    ],
+)
+def test_binary_that_would_not_load_on_the_oldest_system_is_reported(binary: elf.Binary, problems: list[str]) -> None:
+    assert list(elf.find_problems(binary, "x86_64", elf.SYSTEM_LIBRARIES)) == problems
+
+
+def test_build_fails_for_a_binary_of_this_machine(tmp_path: Path) -> None:
+    """Every program that is linked against glibc 2.34 or later needs that version."""
+    (tmp_path / "program").write_bytes(Path("/bin/true").read_bytes())
+    (tmp_path / "text").write_text("not a binary")
+    with pytest.raises(SystemExit, match=r"program: needs GLIBC_2\.34"):
+        elf.check(tmp_path, platform.machine())
 
 
 def test_missing_python_error_lists_supported_versions(fake_root: FakeRoot) -> None:

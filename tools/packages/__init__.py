@@ -38,8 +38,8 @@ class Release:
     def render_template(self, source: str, values: Mapping[str, object] | None = None) -> str:
         """Return a file from ``packaging/`` with its placeholders, such as ``@VERSION@``, substituted."""
         text = (PACKAGING_DIR / source).read_text("utf-8")
-        for step in ("may-install", "may-remove"):
-            placeholder = f"@{step.upper().replace('-', '_')}@"
+        for step in ("may-install", "may-remove", "python/compile-python"):
+            placeholder = f"@{Path(step).name.upper().replace('-', '_')}@"
             text = text.replace(placeholder, (PACKAGING_DIR / step).read_text("utf-8").strip())
         for name, value in {"VERSION": self.native_version, "LEVEL": LEVEL, **(values or {})}.items():
             text = text.replace(f"@{name}@", str(value))

@@ -1,4 +1,4 @@
-"""Build the wheel, sdist, .deb, .rpm and a client-only wheel into dist/."""
+"""Build the wheel, sdist, .deb, .rpm and a client-only wheel, and the packages of hasys-python, into dist/."""
 
 from __future__ import annotations
 
@@ -6,14 +6,20 @@ import argparse
 import os
 import platform
 
-from tools.packages import ROOT, Release, client, deb, manpages, rpm, source, tree, wheels, windows
+from tools.packages import ROOT, Release, client, deb, elf, manpages, python, rpm, source, tree, wheels, windows
 from tools.packages.progress import Progress
 from tools.version import build_version, find_source
+
+_FORMATS = ("wheel", "deb", "rpm", "python")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="make packages", description=__doc__)
-    parser.add_argument("only", nargs="*", help="the formats to build: wheel, deb or rpm; default: all")
+    parser.add_argument(
+        "only",
+        nargs="*",
+        help="what to build: wheel, deb or rpm, and python for hasys-python in the same formats; default: all",
+    )
     parser.add_argument("--machine", default=platform.machine(), choices=list(deb.ARCHITECTURES), help="processor")
     parser.add_argument("--check", action="store_true", help="check the .deb with lintian (takes minutes)")
     arguments = parser.parse_args()
@@ -21,8 +27,9 @@ def main() -> None:
     release = Release(str(build_version()), arguments.machine, _source_date_epoch())
     dist, work = ROOT / "dist", ROOT / "build"
     dist.mkdir(exist_ok=True)
-    formats = arguments.only or ["wheel", "deb", "rpm"]
     progress = Progress()
+    formats = _select_formats(parser, arguments.only, progress)
+    builders = {name: builder for name, builder in {"deb": deb, "rpm": rpm}.items() if name in formats}
     progress(f"building hasys {release.version} for {release.machine}")
 
     progress("writing the man pages and the shell completions")
@@ -30,14 +37,21 @@ def main() -> None:
     wheel, sdist = source.build(release, dist, progress)
     progress("building the client wheel")
     packages = [wheel, sdist, client.build(release, work, dist), windows.build(wheel, dist)]
-    if {"deb", "rpm"} & set(formats):
+    if builders:
         dependencies = wheels.fetch(release.machine, work / "wheels", progress)
         progress("unpacking and stripping the libraries")
         tree.build(work / "tree", wheel, dependencies, release.epoch)
-        for name, builder in {"deb": deb, "rpm": rpm}.items():
-            if name in formats:
-                progress(f"building the .{name}")
-                packages.append(builder.build(work / "tree", work, release, dist))
+        elf.check(work / "tree", release.machine)
+        for name, builder in builders.items():
+            progress(f"building the .{name}")
+            packages.append(builder.build("hasys", work / "tree", work, release, dist))
+    if "python" in formats:
+        progress(f"preparing {python.NAME}")
+        python.build(work / "python-tree", release.machine, work, release.epoch)
+        for name, builder in builders.items():
+            progress(f"building the .{name} of {python.NAME}")
+            python.link_certificates(work / "python-tree", name, release.epoch)
+            packages.append(builder.build(python.NAME, work / "python-tree", work, release, dist))
     if arguments.check:
         for package in (package for package in packages if package.suffix == ".deb"):
             progress("checking the .deb with lintian")
@@ -45,6 +59,21 @@ def main() -> None:
     progress("done")
     for package in packages:
         print(f"{package.relative_to(ROOT)}  {package.stat().st_size / 2**20:.1f} MiB")
+
+
+def _select_formats(parser: argparse.ArgumentParser, requested: list[str], progress: Progress) -> set[str]:
+    """Return what to build. By default, hasys-python is omitted on a machine that cannot build it."""
+    formats = set(requested or _FORMATS)
+    if unknown := formats - set(_FORMATS):
+        parser.error(f"cannot build {', '.join(sorted(unknown))}; choose from {', '.join(_FORMATS)}")
+    if "python" in formats and not formats & {"deb", "rpm"}:
+        parser.error("python also needs a format; add deb or rpm")
+    if "python" in formats and not python.is_available():
+        if requested:
+            parser.error(f"{python.NAME} is built with micromamba; install that first")
+        progress(f"omitting {python.NAME}, because micromamba is not installed")
+        formats.remove("python")
+    return formats
 
 
 def _source_date_epoch() -> int:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import io
 import os
-import platform
 import shutil
 import subprocess
 import sys
@@ -13,7 +12,7 @@ import tarfile
 import zipfile
 from pathlib import Path
 
-from tools.packages import ROOT, Release, remove_earlier_builds
+from tools.packages import ROOT, Release, compiler, remove_earlier_builds
 from tools.packages.progress import Progress
 
 _RUN_HOOK_SCRIPT = (
@@ -22,6 +21,7 @@ _RUN_HOOK_SCRIPT = (
 )
 _BUILD_HOOKS = {"build_sdist": "backend", "build_wheel": "setuptools.build_meta"}
 """The module of each build hook. The first hook also builds the web manager's page, which the second reuses."""
+_FAST_PATH = "hasys/directories/native/_native.abi3.so"
 _STEPS = {"build_sdist": "building the web manager and the sdist", "build_wheel": "building the wheel"}
 
 
@@ -31,11 +31,13 @@ def build(release: Release, dist: Path, progress: Progress) -> tuple[Path, Path]
         shutil.rmtree(stale) if stale.is_dir() else stale.unlink(missing_ok=True)
     remove_earlier_builds(dist, "hasys-[0-9]*.tar.gz")
     environment = {**os.environ, "SOURCE_DATE_EPOCH": str(release.epoch)}
-    if release.machine != platform.machine():
-        environment["CC"] = "false"  # skip the native fast path when cross-building; Python has a fallback
+    progress("preparing the C compiler")
+    compiler_environment = compiler.environment(release.machine, ROOT / "build")
     for hook, module in _BUILD_HOOKS.items():
         progress(_STEPS[hook])
         command = [sys.executable, "-c", _RUN_HOOK_SCRIPT, module, hook, str(dist)]
+        if hook == "build_wheel":
+            environment |= compiler_environment
         result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
         if result.returncode:
             raise SystemExit(f"packages: {hook} failed:\n{result.stderr}")
@@ -43,6 +45,8 @@ def build(release: Release, dist: Path, progress: Progress) -> tuple[Path, Path]
     _normalize_sdist(sdist, release.epoch)
     (wheel,) = dist.glob(f"hasys-{release.version}-*.whl")
     with zipfile.ZipFile(wheel) as archive:
+        if _FAST_PATH not in archive.namelist():  # setuptools ignores the errors of an optional extension.
+            raise SystemExit(f"packages: the fast path could not be compiled:\n{result.stderr}")
         unexpected = {name.partition("/")[0] for name in archive.namelist()} - {
             "hasys",
             *_metadata_directories(release.version),

@@ -29,7 +29,11 @@ from {module} import main
 
 sys.exit(main())
 """
-_PYVENV_CFG = "home = /usr/bin\ninclude-system-site-packages = false\n"
+_PYVENV_CFG = "home = /nonexistent\ninclude-system-site-packages = false\n"
+"""An interpreter that finds no standard library near ``home`` uses the one that it was built for.
+
+With ``/usr/bin``, the interpreter of hasys-python would load the standard library of Ubuntu 22.04's Python 3.11.0rc1.
+"""
 _COPYRIGHT = """\
 Copyright: the hasys developers
 
@@ -46,7 +50,7 @@ def build(root: Path, hasys_wheel: Path, wheels: Mapping[str, list[Path]], epoch
     for python, dependencies in wheels.items():
         site = root / INSTALL_DIR / "lib" / (f"python{python}/site-packages" if python != ANY_PYTHON else "all")
         for wheel in [*dependencies, *([hasys_wheel] if python == ANY_PYTHON else [])]:
-            _unpack(wheel, site, root / "usr")
+            _unpack(wheel, site, root / "usr" if wheel == hasys_wheel else None)
         if python != ANY_PYTHON:
             (site / "hasys.pth").write_text("/usr/lib/hasys/lib/all\n")
     shrink.strip_debug_symbols(root / INSTALL_DIR / "lib")
@@ -79,8 +83,8 @@ def normalize(root: Path, epoch: int) -> None:
     for path in [root, *root.rglob("*")]:
         if not path.is_symlink():
             path.chmod(0o755 if path.is_dir() or path.stat().st_mode & 0o100 else 0o644)
-    for directory in ("etc/hasys", "var/lib/hasys"):
-        (root / directory).chmod(0o700)
+    for directory in filter(Path.exists, (root / "etc/hasys", root / "var/lib/hasys")):
+        directory.chmod(0o700)
     for path in [root, *root.rglob("*")]:
         os.utime(path, (epoch, epoch), follow_symlinks=False)
 
@@ -117,17 +121,18 @@ def _license_lines(lib: Path) -> Iterator[str]:
             yield f"{metadata['Name']} {metadata['Version']}: {declared or ', '.join(classifiers) or 'see there'}\n"
 
 
-def _unpack(wheel: Path, site: Path, share: Path) -> None:
+def _unpack(wheel: Path, site: Path, share: Path | None) -> None:
     """Unpack a wheel as an installer would, but without its scripts and headers.
 
-    Third-party scripts are not needed, and the hasys launchers are generated separately.
+    Third-party scripts are not needed, and the hasys launchers are generated separately. Without ``share``, data files
+    such as man pages are omitted too, because they would conflict with the distribution's package of the library.
     """
     with zipfile.ZipFile(wheel) as archive:
         for member in archive.infolist():
-            top, _, rest = member.filename.partition(".data/")
+            rest = member.filename.partition(".data/")[2]
             kind, _, relative_path = rest.partition("/")
-            if member.is_dir() or (top and kind in ("scripts", "headers")):
+            if member.is_dir() or kind in ("scripts", "headers") or (kind == "data" and share is None):
                 continue
-            target = share / relative_path if kind == "data" else site / (relative_path if rest else member.filename)
+            target = (share if share and kind == "data" else site) / (relative_path if rest else member.filename)
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(archive.read(member))

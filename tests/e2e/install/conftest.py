@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import re
 import subprocess
 from collections.abc import Sequence
@@ -12,6 +13,7 @@ import pytest
 
 from tests import ROOT
 from tests.e2e.install import root_filesystems
+from tools.packages.deb import ARCHITECTURES
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -29,7 +31,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def packages() -> Sequence[Path]:
     """Return the packages that ``make packages`` built."""
     directory = Path(os.environ.get("HASYS_PACKAGES", ROOT / "dist"))
-    debs = sorted(directory.glob("*.deb"))
+    debs = sorted(directory.glob(f"hasys_*_{ARCHITECTURES[platform.machine()]}.deb"))
     if not debs:
         pytest.skip(f"no package in {directory}: make packages")
     return debs

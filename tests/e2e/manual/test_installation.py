@@ -48,7 +48,6 @@ def test_install_behind_firewalls(servers: Servers, page: Reader) -> None:
     servers.boot("n2", "w")
     run(servers, "n1", "firewall-cmd --state")
     page.skip("make packages", "the suite installs the package that this command has built")
-    page.skip("dnf install python", "the machines run Debian")
     page.skip("dnf install ./hasys", "the machines run Debian")
 
     page.run_through("firewall-cmd --reload")
