@@ -55,6 +55,7 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 	@$(MAKE) --no-print-directory --keep-going lab browser overload
 
 SUITES := deep long matrix-etcd databases shares arbiter monitoring modules sdk ansible install-test manual vm-test \
+	package-test arm64 \
 	wine lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
 	sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
 # The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
@@ -216,7 +217,7 @@ postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL repl
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
-OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter browser databases install manual modules monitoring oldkernel sdk shares vm windows)
+OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter arm64 browser databases install manual modules monitoring oldkernel packages sdk shares vm windows)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)
@@ -271,6 +272,16 @@ install-test: $(STAMP)  ## suite: install, use and remove the packages on bare D
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/install $(ARGS)
+
+package-test: $(STAMP)  ## suite: install, upgrade and remove hasys and hasys-python with apt and dnf (root, micromamba, long)
+	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils rpm createrepo-c
+	@$(BIN)/python -m tools.packages deb rpm python
+	@$(BIN)/pytest -q -s tests/e2e/packages $(ARGS)
+
+arm64: $(STAMP)  ## suite: a failover of two emulated nodes that run the ARM64 packages (root, QEMU, micromamba, long)
+	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils qemu-system-arm kmod cpio
+	@$(BIN)/python -m tools.packages deb python --machine aarch64
+	@$(BIN)/pytest -q -s tests/e2e/arm64 $(ARGS)
 
 manual: $(STAMP)  ## suite: run the commands of the tutorial and the guides on Debian machines (root, long); ARGS="-k backup"
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils

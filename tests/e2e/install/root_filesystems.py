@@ -15,13 +15,18 @@ from collections.abc import Sequence
 from pathlib import Path
 
 MIRRORED_PACKAGES = {
+    "bullseye": ("dnf",),
     "bookworm": (
-        "postgresql", "git", "make", "python3.11-venv", "iputils-arping", "procps", "nginx-light", "keepalived",
+        "postgresql", "git", "make", "python3.11-venv", "iputils-arping", "procps", "nginx-light", "keepalived", "dnf",
     ),
     "trixie": ("postgresql",),
 }  # fmt: skip
-"""The packages besides hasys that the documentation has users install, or that a source installation needs."""
-SUITES = tuple(MIRRORED_PACKAGES)
+"""The packages besides hasys that the documentation has users install, or that a source installation needs.
+
+dnf is for the tests of the .rpm.
+"""
+SUITES = ("bookworm", "trixie")
+"""The releases whose own Python is recent enough."""
 CACHE_DIR = Path(os.environ.get("HASYS_ROOTS", "/var/cache/hasys-roots"))
 MIRROR_DIR = "/srv/debian"
 """The path of the local mirror within the root file system."""
