@@ -110,7 +110,7 @@ def install_service(
 
 
 def warn_about_firewall(config: NodeConfig, on_warning: ProgressCallback) -> None:
-    finding = check_firewall(config.me)
+    finding = check_firewall(config.me, members=config.members)
     if finding is not None and finding.fix:
         on_warning(
             msg("install.firewall_warning", "warning: {message}: {advice}", message=finding.detail, advice=finding.fix)

@@ -32,6 +32,7 @@ from hasys.node.doctor.policy_change import check_policy_change
 from hasys.node.doctor.replication_port_lookup import replication_ports
 from hasys.node.doctor.router import check_configured_router
 from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
+from hasys.node.doctor.saved_virtual_ips import check_saved_virtual_ips
 from hasys.node.doctor.shared_witness import check_shared_witness
 from hasys.node.doctor.short_lease import check_short_lease
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
@@ -183,7 +184,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
     yield host_checks.check_node_addresses_present(config)
     yield host_checks.check_ports_available(config)
     replicates = has_directory_replica(config)
-    if (firewall_finding := check_firewall(config.me, *replication_ports(config))) is not None:
+    if (firewall_finding := check_firewall(config.me, *replication_ports(config), members=config.members)) is not None:
         yield firewall_finding
     if config.me.runs_groups:
         yield host_checks.check_fuse(needed=replicates)
@@ -191,6 +192,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
             yield owner_finding
         yield from check_dns_names(config)
         yield from check_bgp(config)
+        yield from check_saved_virtual_ips(config)
         yield from check_batch_space(config)
         yield from _check_quarantine(config)
     yield from check_connectivity(config)
