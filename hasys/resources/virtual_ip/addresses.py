@@ -17,7 +17,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
 import anyio
@@ -272,7 +272,7 @@ class AddressTable:
             self._routes.forget_known_routes()
         if repaired:
             with suppress(OSError):  # The addresses are back, which matters more.
-                self._routes.restore_lost_routes(rtnetlink, rtnetlink.addresses(), repaired)
+                self._routes.restore_lost_routes(rtnetlink, self._list_addresses(rtnetlink), repaired)
         return codes
 
     @asynccontextmanager
@@ -333,9 +333,24 @@ class AddressTable:
             event, self._native_changed = self._native_changed, anyio.Event()
             event.set()
 
+    def _list_addresses(self, rtnetlink: RouteNetlink) -> list[InterfaceAddress]:
+        """Return all addresses, with ``added_by_hasys`` set on every address that this table added.
+
+        The kernel's own mark is not enough. Older kernels do not store it, and NetworkManager clears it when it
+        replaces an address.
+        """
+        names, managed = {link.index: link.name for link in self._links.values()}, self._managed
+        return [
+            replace(entry, added_by_hasys=True)
+            if not entry.added_by_hasys
+            and AssignedAddress(names.get(entry.index, ""), entry.address, entry.prefix) in managed
+            else entry
+            for entry in rtnetlink.addresses()
+        ]
+
     def _dump_addresses(self, rtnetlink: RouteNetlink) -> list[InterfaceAddress]:
         """Return all addresses, after making sure that no virtual IP is preferred as the source address."""
-        dump = rtnetlink.addresses()
+        dump = self._list_addresses(rtnetlink)
         if corrections := source_address_avoidance.reordering_requests(dump):
             rtnetlink.change(corrections)
         with suppress(OSError):

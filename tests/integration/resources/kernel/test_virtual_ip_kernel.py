@@ -234,9 +234,18 @@ def test_guard_removes_only_requested_addresses(cable: socket.socket) -> None:
     ("virtual", "own", "peer"), [("10.9.0.100/24", "10.9.0.1", "10.9.0.77"), ("fd09::64/64", "fd09::1", "fd09::77")]
 )
 @pytest.mark.parametrize("vip_first", [False, True])
+@pytest.mark.parametrize("kernel_marks", [True, False])
 async def test_own_address_is_preferred_as_source_whichever_was_added_first(
-    cable: socket.socket, virtual: str, own: str, peer: str, vip_first: bool
+    cable: socket.socket,
+    monkeypatch: pytest.MonkeyPatch,
+    virtual: str,
+    own: str,
+    peer: str,
+    vip_first: bool,
+    kernel_marks: bool,
 ) -> None:
+    if not kernel_marks:  # Older kernels ignore the attribute that marks an address, like any unknown attribute.
+        monkeypatch.setattr("hasys.linux.netlink.IFA_PROTO", 99)
     prefix = virtual.partition("/")[2]
     ip("address", "flush", "dev", "eth0", "scope", "global")
     if not vip_first:
