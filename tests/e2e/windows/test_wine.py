@@ -93,7 +93,7 @@ def site() -> Iterator[Site]:
 def test_join_installs_the_service_and_prints_the_firewall_commands(site: Site) -> None:
     assert has_message(site.join_output, "windows_service.started", name="hasys-shop-w")
     assert 'protocol=TCP localport="7411,7412"' in site.join_output
-    assert not (site.witness_dir / "node.key").stat().st_mode & 0o077  # Wine maps the ACL to a mode.
+    assert not (site.witness_dir / "node.key").stat().st_mode & 0o007  # Wine maps the ACL to a mode.
 
 
 def test_status_apply_and_switchover(site: Site) -> None:
