@@ -62,6 +62,7 @@ def test_firmware_state_survives_switchover_and_power_loss(devices: str) -> None
             guest.install("--yes")
         for machine in machines:
             machine.run("sh", "-ec", MOVE_NVRAM, timeout=PROGRESS)
+            machine.run("install", "-d", "-m", "711", f"/var/lib/libvirt/swtpm/{UUID}")
         guest.install("--yes")
         guest.begin()
         before = guest.identity()
