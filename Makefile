@@ -57,7 +57,7 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 SUITES := deep long matrix-etcd databases shares arbiter monitoring modules sdk ansible install-test manual vm-test \
 	package-test arm64 \
 	wine lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
-	sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
+	host-networks sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
 # The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
 ARGS_lifecycle         := --minutes 4
 ARGS_chaos             := --minutes 2
@@ -217,7 +217,7 @@ postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL repl
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
-OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter arm64 browser databases install manual modules monitoring oldkernel packages sdk shares vm windows)
+OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter arm64 browser databases host_networks install manual modules monitoring oldkernel packages sdk shares vm windows)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)
@@ -287,6 +287,11 @@ manual: $(STAMP)  ## suite: run the commands of the tutorial and the guides on D
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
+
+host-networks: $(STAMP)  ## suite: firewalld, NetworkManager, Docker on Debian machines (root, long)
+	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
+	@$(BIN)/python -m tools.packages deb
+	@$(BIN)/pytest -q -s tests/e2e/host_networks $(ARGS)
 
 vm-test: $(STAMP)  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
 	@sh tools/debian.sh $(GUESTS) mariadb-server dpkg-dev elfutils
