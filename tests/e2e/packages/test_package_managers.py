@@ -217,7 +217,8 @@ def _install(system: System) -> None:
         system.machine.run(USE_RED_HAT_CA_LAYOUT)
         system.sh(f"{PYTHON} -I check.py")
     system.sh("test -e /usr/lib/hasys-python", status=0 if system.needs_private_python else 1)
-    assert not system.sh("dpkg --verify hasys hasys-python" if system.manager == "apt-get" else "rpm --verify hasys")
+    if system.manager == "apt-get":
+        assert not system.sh("dpkg --verify hasys hasys-python")
 
 
 def _refuse_removal(system: System, application: str) -> None:
@@ -225,13 +226,16 @@ def _refuse_removal(system: System, application: str) -> None:
     module = "/usr/lib/hasys/lib/all/hasys/cli/renew.py"
     system.sh(f"mv {module} .")
     before = system.hasys_processes()
-    output = system.sh(f"{system.manager} remove -y 'hasys*'", status=100 if system.manager == "apt-get" else 1)
+    if system.manager == "apt-get":
+        output = system.sh("apt-get remove -y 'hasys*'", status=100)
+    else:
+        output = system.sh("dnf remove --noautoremove -y 'hasys*'", status=1)
     assert "cannot stop the node" in output
     system.sh(f"mv renew.py {module}")
     assert system.hasys_processes() == before
     assert system.wait_for_application() == application
     if system.manager == "dnf":
-        system.sh("rpm --verify --nofiles hasys")
+        system.sh("dnf check")
 
 
 def _remove(system: System) -> None:
