@@ -21,6 +21,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
+import yaml
 
 from hasys.lab.cluster import hasys_command
 from hasys.lab.shell import run, until
@@ -34,6 +35,11 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 TIMEOUT_SECONDS = 1800.0
 PORT = 7000
 WRITES = 100
+TIMING = {
+    "ttl": "60s", "heartbeat": "3s", "keepalive": "6s", "leaderFallback": "20s", "electionMin": "22s",
+    "electionMax": "30s", "rtt": "3s", "fsync": "1s", "fenceBudget": "5s", "agentGrace": "120s",
+}  # fmt: skip
+"""With the heartbeats and election timeouts of the ``wan`` profile, guests on a busy host cannot keep a leader."""
 PATIENT_HASYS = (sys.executable, "-m", "tests.e2e.vm.patient")
 MANIFEST = f"""apiVersion: hasys/v1
 kind: Group
@@ -117,9 +123,10 @@ def nodes(image: Path, tmp_path: Path) -> Iterator[Mapping[str, Guest]]:
             started[name].start()
         run(
             *hasys_command(), "init", "--cluster", "arm", "--out", str(cluster), "--profile", "wan",
-            "--heartbeat-interval", "10s", "--heartbeat-misses", "3",
             "--node", f"n1={NET}.1", "--node", f"n2={NET}.2", "--witness", f"w={HOST}", timeout=TIMEOUT_SECONDS,
         )  # fmt: skip
+        for settings in cluster.glob("*/node.yaml"):
+            settings.write_text(yaml.safe_dump({**yaml.safe_load(settings.read_text()), "timing": TIMING}))
         with (cluster / "w/node.yaml").open("a") as file:
             file.write(f"runDir: {tmp_path}/w\n")
         witness = subprocess.Popen(
