@@ -173,7 +173,7 @@ def _set_up_dnf(system: System, home: Path) -> None:
             stand_in_rpms.write(name, repository)
     if not system.needs_private_python:
         shutil.copy(next(home.glob("current/hasys-python-*")), repository)
-    subprocess.run(["createrepo_c", "--quiet", repository], check=True)
+    subprocess.run(["createrepo_c", "--quiet", "--no-database", repository], check=True)
     system.machine.run("apt-get install -y -qq --no-install-recommends dnf")
     system.machine.run(
         "mkdir -p /etc/yum.repos.d /etc/dnf/vars; echo 9 >/etc/dnf/vars/releasever;"
