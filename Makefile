@@ -57,6 +57,7 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 SUITES := deep long matrix-etcd databases shares arbiter monitoring modules sdk ansible install-test manual vm-test \
 	package-test arm64 \
 	wine lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
+	oldkernel \
 	host-networks sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
 # The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
 ARGS_lifecycle         := --minutes 4
@@ -297,6 +298,11 @@ vm-test: $(STAMP)  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in
 	@sh tools/debian.sh $(GUESTS) mariadb-server dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/vm $(ARGS)
+
+oldkernel: $(STAMP)  ## suite: failover in Debian 11 guests with cgroup v1 and v2 (root, QEMU, micromamba, long); ARGS="-k legacy"
+	@sh tools/debian.sh $(GUESTS)
+	@sh tools/guest-python.sh
+	@HASYS_VM_BOOT=$${HASYS_VM_BOOT:-900} $(BIN)/pytest -q -s tests/e2e/oldkernel $(ARGS)
 
 bench: $(STAMP)  ## measure failover against keepalived and Pacemaker (root, long); ARGS="--runs 30"
 	@sh tools/debian.sh pacemaker corosync pacemaker-cli-utils resource-agents

@@ -8,6 +8,7 @@ import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from tests.e2e.vm.guests import BOOT_TIMEOUT
 from tests.e2e.vm.systemd_guests import PERSISTENCE_SCRIPT, install_systemd_init
 from tests.e2e.vm.vmlab import bullseye, qemu
 
@@ -19,7 +20,7 @@ CGROUP_MODES = {
 """The kernel options for each mode. The legacy mode mounts no cgroup2."""
 PYTHON = "/cluster/venv/bin/python"
 HASYS = f"{PYTHON} -P -m hasys"
-TIMEOUT = 300.0
+TIMEOUT = max(300.0, BOOT_TIMEOUT)
 _INIT_PROGRAM = "/vml/old-systemd-init"
 _PR_SET_PDEATHSIG = 1
 _LIBC = ctypes.CDLL(None)

@@ -1,0 +1,57 @@
+"""One Debian 11 guest in each cgroup mode, without a cluster."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hasys.lab.shell import run
+from hasys.node.manager_systemd_units import SandboxedService
+from tests import ROOT
+from tests.e2e.oldkernel.guests import PYTHON, TIMEOUT, create_guest, prepare_image
+from tests.e2e.vm.guests import missing_prerequisite
+from tests.e2e.vm.vmlab.qemu import Guest
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+
+MOUNT_POINTS = {"legacy": "/sys/fs/cgroup/systemd", "hybrid": "/sys/fs/cgroup/unified", "unified": "/sys/fs/cgroup"}
+
+
+@pytest.fixture
+def guest(mode: str, tmp_path: Path) -> Iterator[Guest]:
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    prepare_image()
+    run("mkfs.ext4", "-q", str(tmp_path / "disk"), "128M")
+    guest = create_guest("n1", mode, tmp_path, disks=[str(tmp_path / "disk")])
+    guest.start()
+    try:
+        guest.wait_boot(1, TIMEOUT)
+        yield guest
+    finally:
+        guest.stop()
+
+
+@pytest.mark.parametrize("mode", MOUNT_POINTS)
+def test_kill_ends_stopped_and_forking_processes(guest: Guest, mode: str) -> None:
+    guest.sh("mkdir /run/later && mount -t cgroup2 none /run/later")  # 'ip vrf' and Cilium do this.
+    output = guest.sh(f"cd {ROOT} && {PYTHON} -m tests.support.cgroup_kill", timeout=TIMEOUT)
+    print(output)
+    assert output.split()[0] == MOUNT_POINTS[mode]
+
+
+@pytest.mark.parametrize("mode", ["legacy"])
+def test_sandboxed_service_can_read_its_certificate(guest: Guest) -> None:
+    """The unit is that of the web manager, with a program that only prints the files in its arguments."""
+    unit = SandboxedService("probe", "probe").render_unit(["COMMAND"], (Path("/etc/page.crt"), Path("/etc/page.key")))
+    unit = re.sub("ExecStart=.*COMMAND", "ExecStart=/bin/sh -c 'cat $$1 $$3'", unit)
+    unit = unit.replace("Type=notify", "Type=oneshot").replace("Restart=always", "")
+    guest.sh("umask 077; echo certificate >/etc/page.crt; echo key >/etc/page.key")
+    guest.sh("cat >/etc/systemd/system/probe.service", stdin=unit)
+    guest.sh("systemctl daemon-reload && systemctl start probe.service", timeout=TIMEOUT)
+    # The unit of a protected manager's Standby runs another command first.
+    guest.sh("sed -i 's|^ExecStart=|ExecStartPre=+/bin/true\\n&|' /etc/systemd/system/probe.service")
+    guest.sh("systemctl daemon-reload && systemctl start probe.service", timeout=TIMEOUT)
