@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.directories.fuse.protocol import MAX_IO_BYTES
-from hasys.linux import procfs
+from hasys.linux import procfs, selinux
 from hasys.model import mount_table as model_mount_table
 from hasys.model.coded_messages import msg
 
@@ -24,13 +24,14 @@ def mount(path: str, covered_fd: int, name: str) -> int:
     """Mount a FUSE file system over ``path``, and return the descriptor on which its requests arrive.
 
     ``covered_fd`` is a descriptor of the directory that is being covered. The new mount inherits its nosuid, nodev and
-    noexec flags. ``name`` is the source that ``df`` and ``mount`` show.
+    noexec flags, and its SELinux label for all files. ``name`` is the source that ``df`` and ``mount`` show.
     """
     device = open_device()
     restrictions = os.fstatvfs(covered_fd).f_flag
     flags = sum(flag for statvfs_flag, flag in _INHERITED_FLAGS.items() if restrictions & statvfs_flag)
     options = (
         f"fd={device},rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read={MAX_IO_BYTES}"
+        + selinux.mount_options(selinux.label_of(covered_fd))
     ).encode()
     try:
         call_libc("mount", name.encode(), os.fsencode(path), _FS_TYPE.encode(), ctypes.c_ulong(flags), options)

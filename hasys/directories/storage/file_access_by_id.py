@@ -48,6 +48,7 @@ from hasys.directories.storage.bulk_io import BulkIO, read_xattrs
 from hasys.directories.storage.excluded_files import ExcludedFileBackup, contains_excluded
 from hasys.directories.storage.resync_backups import StagingDirectory
 from hasys.directories.storage.writeback import Executor, Writeback
+from hasys.linux import selinux
 from hasys.model.coded_messages import msg
 from hasys.model.directory_exclusions import child_exclusion
 
@@ -333,6 +334,8 @@ class DiskStore:
                 self._writeback.record_explicit_mtime(node, wanted.mtime)
 
     def _set_xattr(self, change: XattrChanged) -> None:
+        if change.name == selinux.XATTR.encode():  # Labels follow the policy of each node.
+            return
         target = self.tree.fd_or_path(self._require_node(change.id))
         if change.value is not None:
             fs_syscalls.set_xattr(target, change.name, change.value)

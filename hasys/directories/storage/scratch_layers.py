@@ -23,6 +23,7 @@ from pathlib import Path
 
 from hasys.directories.fuse import mount as fuse
 from hasys.directories.storage import standby_read_only_mount
+from hasys.linux import selinux
 from hasys.util import dataclass_json
 from hasys.util.package_holds import PackageHolds
 
@@ -128,6 +129,7 @@ class ScratchLayers:
         work.mkdir()
         os.chown(upper, root.st_uid, root.st_gid)  # The overlay's root shows the attributes of the upper directory.
         upper.chmod(stat.S_IMODE(root.st_mode))
+        selinux.set_label(upper, selinux.label_of(directory.path))
         paths = {"lowerdir": directory.path, "upperdir": upper, "workdir": work}
         options = ",".join(f"{key}=" + re.sub(r"[\\,:]", r"\\\g<0>", str(path)) for key, path in paths.items())
         # With metacopy, 'chown -R' does not copy a database into memory.

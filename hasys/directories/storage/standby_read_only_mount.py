@@ -17,6 +17,7 @@ from contextlib import suppress
 
 from hasys.directories.fuse import mount as fuse
 from hasys.directories.storage import bind_mounts, incarnation
+from hasys.linux import selinux
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -43,7 +44,8 @@ def mount_view(path: str, hidden: bool) -> None:
     if _find_hasys_mount(path) is None:
         bind_mounts.attach_read_only(path)
     if hidden:
-        _mount(_SOURCE, path, "tmpfs", _READONLY | _NOSUID | _NODEV | _NOEXEC, "size=4k,mode=755")
+        options = "size=4k,mode=755" + selinux.mount_options(selinux.label_of(path))
+        _mount(_SOURCE, path, "tmpfs", _READONLY | _NOSUID | _NODEV | _NOEXEC, options)
 
 
 def is_view_intact(path: str, hidden: bool) -> bool:

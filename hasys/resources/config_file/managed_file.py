@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
+from hasys.linux import selinux
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.util.files import create_and_sync_file, signature, sync_directory
@@ -145,6 +146,7 @@ class ManagedFile:
             temp_file.unlink(missing_ok=True)
             create_and_sync_file(temp_file, content)
             _copy_ownership_and_acls(temp_file, path, ownership)
+            selinux.label_replacement(temp_file, path)
             self._record_write(temp_file, content if rejected is None else rejected)
             temp_file.replace(path)
             sync_directory(path.parent)

@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
+from hasys.linux import selinux
 from hasys.util.files import create_and_sync_file, sync_directory
 
 _BEGIN, _END = "# hasys begins: renewed by hasys, write below", "# hasys ends"
@@ -48,6 +49,7 @@ def _replace(path: Path, text: str, owner: tuple[int, int], mode: int, *, durabl
     temp_file.chmod(mode)
     if os.geteuid() == 0:
         os.chown(temp_file, *owner)
+    selinux.label_replacement(temp_file, path)
     temp_file.replace(path)
     if durable:
         sync_directory(path.parent)

@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
+from hasys.linux import selinux
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data
@@ -76,7 +77,8 @@ def ensure_private_dir(directory: Path, user: str) -> None:
 
     The root of a newly mounted disk belongs to root, and PostgreSQL refuses a directory that others can access.
     """
-    directory.mkdir(parents=True, exist_ok=True)
+    selinux.make_directories(directory)
+    selinux.label_if_unlabeled(directory)
     info, account = directory.stat(), pwd.getpwnam(user)
     if info.st_uid != account.pw_uid or info.st_mode & 0o027:
         os.chown(directory, account.pw_uid, account.pw_gid)

@@ -10,11 +10,13 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import anyio
 from anyio import to_thread
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.linux import selinux
 from hasys.linux.disks.device import Disk, is_removed, number_of
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model import compat
@@ -277,6 +279,9 @@ class SharedDiskDriver(Driver):
                     path=self._point,
                 )
             )
+        if selinux.mode():
+            with anyio.move_on_after(PATH_TIMEOUT_SECONDS):
+                await to_thread.run_sync(selinux.label_if_unlabeled, Path(self._real_point), abandon_on_cancel=True)
 
     @property
     def _mount_command(self) -> tuple[str, ...]:
@@ -287,7 +292,7 @@ class SharedDiskDriver(Driver):
         """Create the mount point. Raise :class:`PermanentError` on failure."""
         try:
             with anyio.fail_after(PATH_TIMEOUT_SECONDS):
-                make = partial(os.makedirs, self._point, exist_ok=True)
+                make = partial(selinux.make_directories, Path(self._point))
                 await to_thread.run_sync(make, abandon_on_cancel=True)
         except TimeoutError:
             raise PermanentError(

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories.fuse import mount
+from hasys.linux import selinux
 from tests.support.lab.mirror import MirroredDirectory, snapshot_tree
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -245,6 +246,15 @@ def test_replica_metadata_is_hidden(serve: Serve) -> None:
         (served.primary / ".hasys").mkdir()
     os.setxattr(served.primary / "a", "trusted.hasys.id", b"1")  # Restoring a backup of another replica does this.
     assert os.listxattr(served.primary / "a") == []
+
+
+def test_selinux_label_is_not_replicated(serve: Serve) -> None:
+    if selinux.mode():
+        pytest.skip("only a primary without SELinux receives the attribute, for example from a restored backup")
+    served = serve()
+    (served.primary / "a").touch()
+    os.setxattr(served.primary / "a", selinux.XATTR, b"system_u:object_r:unknown_t:s0")
+    assert selinux.XATTR not in os.listxattr(served.secondary / "a")
 
 
 def test_full_disk_is_reported_by_write_or_by_fsync_and_close(serve: Serve, tmp_path: Path, write_back: bool) -> None:
