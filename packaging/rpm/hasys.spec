@@ -33,6 +33,7 @@ cp -a @TREE@/. %{buildroot}
 /usr/bin/hasys-witness
 /usr/lib/hasys
 /usr/share/doc/hasys
+/usr/share/selinux/packages/hasys.cil
 /usr/share/man/man1/hasys*
 /usr/share/bash-completion/completions/hasys
 /usr/share/zsh/site-functions/_hasys
@@ -46,11 +47,15 @@ if [ "$1" -gt 1 ]; then
 fi
 
 %posttrans
+/usr/lib/hasys/selinux-module install
 /usr/lib/hasys/package installed
 
 %preun
 if [ "$1" -eq 0 ]; then
+(
 @MAY_REMOVE@
+) || exit
+/usr/lib/hasys/selinux-module remove || :
 fi
 
 %postun
