@@ -77,6 +77,7 @@ nav:
           - guides/fastest-failover.md
           - guides/fencing.md
           - guides/networks.md
+          - guides/selinux.md
           - guides/bgp.md
           - guides/waiting-clients.md
           - guides/etcd.md
@@ -271,6 +272,7 @@ nav:
           - development/decisions/0063-filter-without-egress-hook.md
           - development/decisions/0064-cgroup-v1.md
           - development/decisions/0066-packages-for-older-systems.md
+          - development/decisions/0067-selinux-and-apparmor.md
           - development/decisions/0068-windows.md
   - 한국어:
       - ko/README.md

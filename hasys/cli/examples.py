@@ -139,6 +139,7 @@ EXAMPLES: dict[str, list[str]] = {
     ],
     "directory status": ["hasys directory status"],
     "directory compare": ["hasys directory compare data/data-data"],
+    "directory relabel": ["hasys directory relabel /var/lib/mysql"],
     "volume create": [
         "hasys volume create data -g orders --mount /srv/orders --disk /dev/sdb1",
         "hasys volume create data -g orders --mount /srv/orders --disk n1=/dev/sdb1 --disk n2=/dev/vg0/data",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
 
 import click
@@ -23,6 +24,7 @@ from hasys.cli.output.printing import (
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
+from hasys.node import replica_labels
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -53,6 +55,18 @@ def directory() -> None:
 
     A replicated directory has the same content on every server of its group.
     """
+
+
+@directory.command()
+@click.argument("path")
+def relabel(path: str) -> None:
+    """Restore the SELinux labels of this machine's replica.
+
+    Runs restorecon on the replicated directory at PATH, which restorecon itself cannot change. Run it as root on every
+    node. A running service sees the new label after the group's next start or switchover.
+    """
+    count = replica_labels.relabel(os.path.realpath(path))
+    print_message(msg("cli_directory.relabeled", "{path}: labels changed: {count}", path=path, count=count))
 
 
 @directory.command()

@@ -19,6 +19,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
+from hasys.node.doctor.apparmor import check_apparmor
 from hasys.node.doctor.arbiter import check_arbiter
 from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.bgp import check_bgp
@@ -33,6 +34,7 @@ from hasys.node.doctor.replication_port_lookup import replication_ports
 from hasys.node.doctor.router import check_configured_router
 from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
 from hasys.node.doctor.saved_virtual_ips import check_saved_virtual_ips
+from hasys.node.doctor.selinux import check_selinux
 from hasys.node.doctor.shared_witness import check_shared_witness
 from hasys.node.doctor.short_lease import check_short_lease
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
@@ -190,6 +192,8 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield host_checks.check_fuse(needed=replicates)
         if replicates and (owner_finding := check_file_owners(config)) is not None:
             yield owner_finding
+        yield from check_selinux(config)
+        yield from check_apparmor(config)
         yield from check_dns_names(config)
         yield from check_bgp(config)
         yield from check_saved_virtual_ips(config)
