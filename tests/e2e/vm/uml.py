@@ -129,6 +129,9 @@ class Guest:
         threading.Thread(target=self._read_replies, args=(self._serial,), daemon=True).start()
         (kernel,) = until(self._children, 30, f"the kernel of {self.name}")
         until(lambda: os.getsid(kernel) == kernel, 30, f"{self.name} to begin")  # The kernel creates its own session.
+        self._prioritize(kernel)
+
+    def _prioritize(self, kernel: int) -> None:
         raise_priority(kernel)
 
     def _children(self) -> list[int]:
