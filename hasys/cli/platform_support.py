@@ -18,7 +18,7 @@ LINUX_COMMANDS = frozenset(
     {
         *("demo", "doctor", "init", "protect", "unprotect", "module", "new", "menu", "rolling", "approve"),
         *("volume", "quarantine", "restore", "invite", "leave", "uninstall", "upgrade", "renew"),
-        *("agent", "guard", "health", "telemetry", "command-files"),
+        *("agent", "guard", "health", "telemetry", "command-files", "directory relabel"),
         *("manager protect", "manager unprotect", "manager snapshot", "manager standby"),
         *("witness serve", "witness list", "witness add", "witness remove", "witness restart"),
     }

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator, Sequence
 
 import click
@@ -12,6 +11,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.lazy_group import PartlyLazyGroup
 from hasys.cli.name_completion import fetch_object_names
 from hasys.cli.output.printing import (
     TimeFormatter,
@@ -24,7 +24,6 @@ from hasys.cli.output.printing import (
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
-from hasys.node import replica_labels
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -49,24 +48,12 @@ class DirectoryNameParam(click.ParamType[str]):
         return [CompletionItem(n) for n in fetch_object_names(ctx, ["ReplicatedDirectory"]) if n.startswith(incomplete)]
 
 
-@click.group("directory")
+@click.group("directory", cls=PartlyLazyGroup, table={"relabel": ("hasys.cli.commands.directory_relabel", "relabel")})
 def directory() -> None:
     """Inspect and verify replicated directories.
 
     A replicated directory has the same content on every server of its group.
     """
-
-
-@directory.command()
-@click.argument("path")
-def relabel(path: str) -> None:
-    """Restore the SELinux labels of this machine's replica.
-
-    Runs restorecon on the replicated directory at PATH, which restorecon itself cannot change. Run it as root on every
-    node. A running service sees the new label after the group's next start or switchover.
-    """
-    count = replica_labels.relabel(os.path.realpath(path))
-    print_message(msg("cli_directory.relabeled", "{path}: labels changed: {count}", path=path, count=count))
 
 
 @directory.command()

@@ -48,10 +48,11 @@ def enforced_profiles() -> dict[str, str]:
 
 def profiles_of(group: ProtectedGroup, profiles: Mapping[str, str]) -> list[str]:
     """Return the profiles that confine a group's services, or that will confine them when they start."""
+    running = {label.rpartition(" ")[0] for label in group.process_labels}  # The mode follows the name.
     return sorted(
         name
         for name, attachment in profiles.items()
-        if f"{name} (enforce)" in group.process_labels
+        if name in running
         or any(
             fnmatchcase(program, pattern)
             for pattern in (*_expand_braces(attachment), *_expand_braces(name))
