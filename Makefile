@@ -56,6 +56,7 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 
 SUITES := deep long matrix-etcd databases shares arbiter monitoring modules sdk ansible install-test manual vm-test \
 	package-test arm64 \
+	selinux \
 	wine lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
 	oldkernel \
 	host-networks sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
@@ -303,6 +304,10 @@ oldkernel: $(STAMP)  ## suite: failover in Debian 11 guests with cgroup v1 and v
 	@sh tools/debian.sh $(GUESTS)
 	@sh tools/guest-python.sh
 	@HASYS_VM_BOOT=$${HASYS_VM_BOOT:-900} $(BIN)/pytest -q -s tests/e2e/oldkernel $(ARGS)
+
+selinux: $(STAMP)  ## suite: failover and 'hasys doctor' under SELinux and AppArmor, in guests (root, long)
+	@sh tools/debian.sh $(GUESTS) mariadb-client
+	@$(BIN)/pytest -q -s tests/e2e/vm/test_selinux.py $(ARGS)
 
 bench: $(STAMP)  ## measure failover against keepalived and Pacemaker (root, long); ARGS="--runs 30"
 	@sh tools/debian.sh pacemaker corosync pacemaker-cli-utils resource-agents
