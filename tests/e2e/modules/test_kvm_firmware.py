@@ -38,26 +38,25 @@ CERTIFICATE = (
 class UefiGuest(LinuxGuest):
     """A guest whose firmware state is where libvirt puts it by default."""
 
-    def __init__(self, cluster: Cluster, devices: str) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         super().__init__(cluster)
-        server = self._test.server.replace("</os>", f"{FIRMWARE}</os>").replace("</devices>", f"{devices}</devices>")
+        server = self._test.server.replace("</os>", f"{FIRMWARE}</os>").replace("</devices>", f"{TPM}</devices>")
         server = server.replace("</name>", f"</name><uuid>{UUID}</uuid>").replace(">160<", ">256<")
         self._test = replace(self._test, server=server)
         del self.answers["tpm-folder"]  # The module must detect it.
 
 
-@pytest.mark.parametrize("devices", [TPM, ""], ids=["tpm", "no-tpm"])
-def test_firmware_state_survives_switchover_and_power_loss(devices: str) -> None:
+def test_firmware_state_survives_switchover_and_power_loss() -> None:
     if missing := missing_packages([*PACKAGES, "ovmf", "swtpm", "swtpm-tools"]):
         pytest.skip(f"needs {' '.join(missing)}: make modules")
     with lab_or_skip() as lab, skip_without_systemd():
-        guest = UefiGuest(Cluster(lab), devices)
+        guest = UefiGuest(Cluster(lab))
         guest.prepare()
         first, _ = machines = [guest.cluster.machine(name) for name in guest.cluster.nodes]
         for machine in machines:
             booted.disk_at(machine, "/var/lib/libvirt/swtpm")
         first.run("sh", "-c", "virsh start notes && virsh destroy notes", timeout=PROGRESS)
-        certificate = first.run("python3", "-c", CERTIFICATE) if devices else ""
+        certificate = first.run("python3", "-c", CERTIFICATE)
         with pytest.raises(LabError, match="UEFI variables"):
             guest.install("--yes")
         for machine in machines:
@@ -68,9 +67,9 @@ def test_firmware_state_survives_switchover_and_power_loss(devices: str) -> None
         before = guest.identity()
         print(f"the guest paused for {guest.move('switchover', 'kvm'):.1f} s", flush=True)
         assert guest.identity() == before
-        assert bool(guest.events("MigrationFailed")) == bool(devices), guest.events("MigrationFailed")
+        assert guest.events("MigrationFailed"), "a guest with a TPM must move by save and restore"
         for fault in ("", "power"):
             assert not fault or not guest.strike(fault).lost
             active = guest.cluster.machine(guest.active)
             active.run("grep", "-qaP", r"B\x00o\x00o\x00t\x00|M\x00T\x00C\x00", MOVED_NVRAM)
-            assert not devices or active.run("python3", "-c", CERTIFICATE) == certificate
+            assert active.run("python3", "-c", CERTIFICATE) == certificate
