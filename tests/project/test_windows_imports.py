@@ -32,6 +32,8 @@ PROGRAMS = (
     *(COMMANDS[name].module for name in ("status", "apply", "switchover", "edit", "get")),
 )
 """The modules that must work completely on Windows, with everything that they import."""
+IMPORTED_LATER = ("hasys.node.witness_job_step", "hasys.manager.protection.active", "hasys.manager.auth.login_links")
+"""The modules that these programs start as a process, or import inside a function."""
 LINUX_FUNCTIONS = {
     "hasys.linux": "callers reach these functions through hasys.portable, or only under systemd",
     "hasys.util.rolling_plan": "there is a lock file only on a machine that runs 'hasys rolling'",
@@ -124,7 +126,7 @@ def _command_modules() -> Iterator[str]:
 
 
 def test_everything_that_runs_on_windows_can_be_imported_there() -> None:
-    modules = _import_chains((*PROGRAMS, "hasys.node.witness_job_step", *_command_modules()))
+    modules = _import_chains((*PROGRAMS, *IMPORTED_LATER, *_command_modules()))
     assert not {chain: names for module, chain in modules if (names := _uses_of(module).on_import)}
 
 
