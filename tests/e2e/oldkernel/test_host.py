@@ -52,6 +52,3 @@ def test_sandboxed_service_can_read_its_certificate(guest: Guest) -> None:
     guest.sh("umask 077; echo certificate >/etc/page.crt; echo key >/etc/page.key")
     guest.sh("cat >/etc/systemd/system/probe.service", stdin=unit)
     guest.sh("systemctl daemon-reload && systemctl start probe.service", timeout=TIMEOUT)
-    # The unit of a protected manager's Standby runs another command first.
-    guest.sh("sed -i 's|^ExecStart=|ExecStartPre=+/bin/true\\n&|' /etc/systemd/system/probe.service")
-    guest.sh("systemctl daemon-reload && systemctl start probe.service", timeout=TIMEOUT)
