@@ -28,6 +28,7 @@ from hasys.directories.protocol.storage_interfaces import Touched, TouchedRange
 from hasys.directories.storage.file_access_by_id import as_path
 
 _PRIVATE_XATTR_PREFIX = b"trusted.hasys."
+_ACCESS_ACL_XATTR = b"system.posix_acl_access"
 _CAPABILITY_XATTR = b"security.capability"
 
 
@@ -127,7 +128,7 @@ class AttributeHandlers:
         else:
             self._context.connection.reply(unique, value)
 
-    def set_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
+    def set_xattr(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
         """Handle SETXATTR. Setting an ACL also changes the mode."""
         size, flags = SETXATTR_IN.unpack_from(body)
         start, extra_flags = SETXATTR_IN.size, 0
@@ -137,6 +138,11 @@ class AttributeHandlers:
         name, _, rest = bytes(body[start:]).partition(b"\0")
         value = rest[:size]
         clear_setgid = bool(extra_flags & SETXATTR_ACL_KILL_SGID)
+        if name == _ACCESS_ACL_XATTR and uid and not self._context.connection.features & InitFlag.SETXATTR_EXT:
+            # Before Linux 5.13, a request does not show whether the caller is a member of the file's group. An ACL must
+            # not let anyone else make a setgid program executable.
+            node = self._context.node(node_id)
+            clear_setgid = node.kind == FILE and self._tree.stat(node).st_gid != gid
         change = partial(self._change_xattr, unique, node_id, name, value, flags, clear_setgid)
         if name == _CAPABILITY_XATTR:  # Writing back an earlier write would remove the capabilities again.
             self._context.after_dirty_pages(unique, self._context.node(node_id), change)

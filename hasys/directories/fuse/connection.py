@@ -9,6 +9,7 @@ from typing import TypeAlias
 
 from hasys.directories.fuse.protocol import (
     BUFFER_BYTES,
+    EMPTY_OPEN_OUT,
     IN_HEADER,
     INIT_IN,
     MAJOR,
@@ -121,6 +122,9 @@ class FuseConnection:
             self.refuse(unique, errno.EPROTO)
             return
         self.features, reply = negotiate_init_reply(offered, readahead, self.write_back)
+        if not self.features & InitFlag.NO_OPENDIR_SUPPORT:  # Before Linux 5.1, ENOSYS would reach the application.
+            self.handlers[Op.OPENDIR] = lambda request, *_: self.reply(request, EMPTY_OPEN_OUT)
+            self.handlers[Op.RELEASEDIR] = lambda request, *_: self.reply(request)
         self.reply(unique, reply)
         self.on_initialized()
 

@@ -15,6 +15,7 @@ MAJOR, MINOR = 7, 31
 """
 ROOT_NODE = 1
 PAGE_SIZE = 4096
+"""The smallest page size. With larger pages, ``max_write`` and ``max_read`` limit the size of a request."""
 MAX_IO_BYTES = 1 << 20
 """The size of the largest read or write request."""
 BUFFER_BYTES = MAX_IO_BYTES + PAGE_SIZE
@@ -138,6 +139,8 @@ attributes.
 ATTR_OUT = Struct("=QII" + ATTR.format[1:])
 INIT_IN = Struct("=IIII")
 INIT_OUT = Struct("=IIIIHHIIHHI7I")
+EMPTY_OPEN_OUT = bytes(16)
+"""``fuse_open_out`` without a file handle or flags."""
 SETATTR_IN = Struct("=IIQQQQQQIIIIIIII")
 MKNOD_IN = Struct("=IIII")
 MKDIR_IN = Struct("=II")

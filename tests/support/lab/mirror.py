@@ -13,7 +13,7 @@ from pathlib import Path
 from hasys.directories.fs import filesystem, inode_cache_limiter
 from hasys.directories.fs.shared_fuse_handler_state import NullReplicator
 from hasys.directories.fs.tree import Tree
-from hasys.directories.fuse import mount
+from hasys.directories.fuse import mount, protocol
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed
 from hasys.directories.protocol.storage_interfaces import ApplyError
@@ -155,7 +155,10 @@ def main() -> int:
     parser.add_argument("--most", type=int, default=inode_cache_limiter.MAX_CACHED_NODES)
     parser.add_argument("--open", type=int, default=4096, help="descriptors")
     parser.add_argument("--write-back", action="store_true")
+    parser.add_argument("--old-protocol", action="store_true", help="accept only the FUSE features of Linux 4.18")
     args = parser.parse_args()
+    if args.old_protocol:
+        protocol._WANTED_FEATURES &= protocol.InitFlag.MAX_PAGES - 1
     inode_cache_limiter.MAX_CACHED_NODES = args.most
     loop = EventLoop()
 

@@ -323,3 +323,21 @@ def test_forced_unmount_fails_calls_on_open_files(serve: Serve, write_back: bool
     with suppress(OSError):
         os.close(fd)
     assert (served.primary / "a").read_text() == "a"
+
+
+def test_old_fuse_protocol_serves_everything_and_an_acl_cannot_keep_a_foreign_setgid_bit(
+    serve: Serve, tmp_path: Path
+) -> None:
+    served, root = serve("--old-protocol"), tmp_path / "here"
+    run_file_operations(root)
+    assert "shared" in os.listdir(root)
+    acl = b"\2\0\0\0" + b"".join(bytes([tag, 0, 7, 0]) + b"\xff" * 4 for tag in (1, 4, 32))
+    for group, mode in ((77, 0o2777), (78, 0o777)):
+        with open(root / f"program{group}", "wb") as program:
+            os.fchown(program.fileno(), 77, group)
+            os.fchmod(program.fileno(), 0o2700)
+            script = f"import os; os.setgid(77); os.setuid(77); os.setxattr(0, 'system.posix_acl_access', {acl!r})"
+            subprocess.run([sys.executable, "-I", "-S", "-c", script], stdin=program, check=True)
+            assert stat.S_IMODE(os.fstat(program.fileno()).st_mode) == mode
+    assert served.stop() == []
+    assert snapshot_tree(served.primary) == snapshot_tree(served.secondary)
