@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import NamedTuple
 
@@ -60,3 +61,12 @@ def mount_id(descriptor: int) -> int:
     """Return the ID in the mount table of the mount in which a file was opened. Raises ``OSError``."""
     with open(f"/proc/self/fdinfo/{descriptor}", "rb", buffering=0) as file:
         return int(file.read(256).partition(b"mnt_id:")[2].split()[0])
+
+
+def mount_id_at(path: str) -> int:
+    """Return the ID in the mount table of the mount that a path leads to. Raises ``OSError``."""
+    descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    try:
+        return mount_id(descriptor)
+    finally:
+        os.close(descriptor)

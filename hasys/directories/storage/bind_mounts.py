@@ -17,7 +17,7 @@ from struct import pack
 from typing import TypeVar
 
 from hasys.directories.fuse.mount import call_libc
-from hasys.linux.procfs import mount_id
+from hasys.linux.procfs import mount_id_at
 
 T = TypeVar("T")
 _READONLY, _REMOUNT, _BIND, _PRIVATE = 1, 32, 4096, 1 << 18
@@ -39,9 +39,9 @@ def attach_read_only(path: str) -> None:
         with _detached_mount(path, readonly=True) as tree:
             call_libc("syscall", _MOVE_MOUNT, tree, b"", _AT_FDCWD, os.fsencode(path), _FROM_DESCRIPTOR)
         return
-    covered = _top_mount_id(path)
+    covered = mount_id_at(path)
     in_temporary_namespace(lambda: _attach_staged(path))
-    if _top_mount_id(path) != covered:
+    if mount_id_at(path) != covered:
         return
     # The covered mount propagates nothing, so no other namespace receives the new mount before it is read-only.
     _mount(path, path, _BIND)
@@ -122,14 +122,6 @@ def _detached_mount(path: str, *, readonly: bool) -> Iterator[int]:
         yield tree
     finally:
         os.close(tree)
-
-
-def _top_mount_id(path: str) -> int:
-    descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
-    try:
-        return mount_id(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _mount(source: str, target: str, flags: int) -> None:

@@ -19,7 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.linux import syscalls
+from hasys.linux import procfs, syscalls
 from hasys.model import compat
 from hasys.model.coded_messages import msg
 
@@ -212,7 +212,12 @@ def stat_link(link: str) -> OpenFile | None:
     raw, device = (":".join(map(str, struct.unpack_from("II", buffer, offset))) for offset in (_RDEV, _DEV))
     if not stat.S_ISBLK(struct.unpack_from("H", buffer, _MODE)[0]):
         raw = ""
-    return OpenFile(device, struct.unpack_from("Q", buffer, _MNT_ID)[0], raw)
+    if struct.unpack_from("I", buffer)[0] & _STATX_MNT_ID:
+        return OpenFile(device, struct.unpack_from("Q", buffer, _MNT_ID)[0], raw)
+    try:  # Before Linux 5.8, statx does not return the mount ID.
+        return OpenFile(device, procfs.mount_id_at(link), raw)
+    except OSError:
+        return None
 
 
 def _read_process(pid: int) -> HolderProcess:
