@@ -25,6 +25,7 @@ from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.bgp import check_bgp
 from hasys.node.doctor.ca_key import check_ca_key
 from hasys.node.doctor.connectivity import check_connectivity
+from hasys.node.doctor.directories import check_directory_support
 from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
@@ -189,7 +190,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
     if (firewall_finding := check_firewall(config.me, *replication_ports(config), members=config.members)) is not None:
         yield firewall_finding
     if config.me.runs_groups:
-        yield host_checks.check_fuse(needed=replicates)
+        yield check_directory_support(needed=replicates)
         if replicates and (owner_finding := check_file_owners(config)) is not None:
             yield owner_finding
         yield from check_selinux(config)

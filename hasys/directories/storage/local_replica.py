@@ -17,6 +17,7 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import Tree
 from hasys.directories.fs.virtual_root import VirtualRoot, root_id
 from hasys.directories.fuse.event_loop import EventLoop
+from hasys.directories.kernel_support import check_kernel
 from hasys.directories.protocol.environment_interfaces import LocalReplica
 from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
@@ -115,6 +116,7 @@ class OpenReplica:
         directories = sorted(settings.directories, key=lambda entry: entry.name)
         if not directories:
             raise Refused(msg("directory_replica.no_directories", "the group has no replicated directory"))
+        check_kernel()
         own_paths = (settings.data_dir, settings.key, str(run_dir), sys.prefix, os.path.dirname(__file__))
         for directory in directories:
             standby_read_only_mount.unmount(directory.path, fail_if_busy=True, keep_view=True)

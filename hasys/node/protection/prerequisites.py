@@ -11,7 +11,9 @@ import stat
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+from hasys.directories.kernel_support import check_kernel
 from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
 from hasys.model.service_protection import Account, Findings, Prerequisites
 from hasys.node.protection.packages import PackageDatabase
 
@@ -58,6 +60,11 @@ def check_prerequisites(needed: Prerequisites, packages: PackageDatabase, *, has
                 unit=needed.unit,
             )
         )
+    if needed.directories and os.geteuid() == 0:
+        try:
+            check_kernel()
+        except Refused as error:
+            obstacles.append(str(error))
     warnings = (
         msg(
             "protect.version_differs",

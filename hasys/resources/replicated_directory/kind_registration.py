@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import os
 
+from anyio import to_thread
+
 from hasys.api.schema.kinds import replicated_directory
 from hasys.directories.fuse import mount
+from hasys.directories.kernel_support import check_kernel
+from hasys.model.errors import Refused
 from hasys.resources.kind_registration import (
     Implementation,
     PreflightContext,
@@ -15,11 +19,14 @@ from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDrive
 from hasys.v1 import objects_pb2 as pb
 
 
-async def _check_fuse(resource: pb.ReplicatedDirectory, context: PreflightContext) -> str:
+async def _check_kernel(resource: pb.ReplicatedDirectory, context: PreflightContext) -> str:
     try:
         os.close(mount.open_device())
+        await to_thread.run_sync(check_kernel)
     except OSError as e:
         return str(e.strerror)
+    except Refused as e:
+        return str(e)
     return ""
 
 
@@ -28,6 +35,6 @@ REPLICATED_DIRECTORY = Implementation(
     create_driver=lambda resource, context, factory: ReplicatedDirectoryDriver(
         context, resource.spec, factory.build_service_paths(context), factory.get_worker(resource)
     ),
-    preflight=_check_fuse,
+    preflight=_check_kernel,
     create_drill_driver=lambda resource, context, sandbox: PreprovisionedDriver(context),
 )

@@ -39,8 +39,8 @@ BIND_LOW_PORTS = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
 NOBODY_UID = 65534
 _EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 """The ioctl ``_IOR('X', 125, __u32)`` of fs/ext4/ioctl.c, and its flag that simulates a power loss."""
-TIMEOUT_SECONDS = 30.0
-"""The timeout for anything that should happen promptly."""
+TIMEOUT_SECONDS = float(os.environ.get("HASYS_DIRECTORY_TIMEOUT", "30"))
+"""The timeout for anything that should happen promptly. An emulated guest needs a longer one."""
 
 
 class FakeStore:
@@ -92,6 +92,8 @@ class Node:
         self._socket: socket.socket | None = None
         self._image = base_dir / "disk.img"
         self.closed = False
+        self.command_prefix: Sequence[str] = ()
+        """A program that starts the worker, such as :func:`tests.support.old_kernel.prefix`."""
 
     def configure(
         self,
@@ -132,7 +134,7 @@ class Node:
     def launch(self) -> None:
         """Start a worker and connect the fake agent to it, without waiting for the replica."""
         command = [sys.executable, "-m", "hasys.directories", "--run-dir", str(self.run_dir), "--group", GROUP]
-        self.worker = subprocess.Popen(command)
+        self.worker = subprocess.Popen([*self.command_prefix, *command])
         self.connect_agent()
         threading.Thread(target=self._supervise, args=(self.worker,), daemon=True).start()
 
