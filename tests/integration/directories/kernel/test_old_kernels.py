@@ -142,8 +142,8 @@ def test_view_reaches_other_namespaces_read_only_and_keeps_the_mount_options(
     tmp_path: Path, kernel: str, propagation: str, writers: str
 ) -> None:
     """Nothing propagates from a private mount on any kernel, so an older namespace still writes there."""
-    command = ["unshare", "--mount", *old_kernel.prefix(kernel), sys.executable, "-c", _VIEW, propagation, tmp_path]
-    assert subprocess.check_output(command, text=True).strip() == writers
+    command = ["unshare", "--mount", *old_kernel.prefix(kernel), sys.executable, "-c", _VIEW, propagation]
+    assert subprocess.check_output([*command, tmp_path], text=True).strip() == writers
 
 
 @pytest.mark.parametrize("has_openat2", [True, False])
