@@ -59,7 +59,7 @@ SUITES := deep long matrix-etcd databases shares arbiter monitoring modules sdk 
 	selinux \
 	wine lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
 	oldkernel \
-	host-networks sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
+	host-networks sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips old-systems
 # The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
 ARGS_lifecycle         := --minutes 4
 ARGS_chaos             := --minutes 2
@@ -219,7 +219,7 @@ postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL repl
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
-OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter arm64 browser databases host_networks install manual modules monitoring oldkernel packages sdk shares vm windows)
+OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter arm64 browser databases host_networks install manual modules monitoring old_systems oldkernel packages sdk shares vm windows)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)
@@ -294,6 +294,12 @@ host-networks: $(STAMP)  ## suite: firewalld, NetworkManager, Docker on Debian m
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/host_networks $(ARGS)
+
+old-systems: $(STAMP)  ## suite: replicated directories on Linux 5.10, and hasys on glibc 2.28 (root, QEMU, long); ARGS="-k glibc"
+	@sh tools/debian.sh $(GUESTS)
+	@sh tools/python.sh
+	@sh tools/glibc.sh
+	@$(BIN)/pytest -q tests/e2e/old_systems $(ARGS)
 
 vm-test: $(STAMP)  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
 	@sh tools/debian.sh $(GUESTS) mariadb-server dpkg-dev elfutils

@@ -271,6 +271,7 @@ nav:
           - development/decisions/0062-live-migration.md
           - development/decisions/0063-filter-without-egress-hook.md
           - development/decisions/0064-cgroup-v1.md
+          - development/decisions/0065-directories-on-older-systems.md
           - development/decisions/0066-packages-for-older-systems.md
           - development/decisions/0067-selinux-and-apparmor.md
           - development/decisions/0068-windows.md
