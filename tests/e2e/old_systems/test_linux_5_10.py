@@ -10,11 +10,12 @@ from tests.e2e.old_systems.conftest import LIBRARIES, PortableSource
 from tests.e2e.vm.vmlab import bullseye, qemu
 
 PARTS = {
-    "views": (
-        "test_old_kernels.py test_views.py",
-        "view_reaches or existing_private or operator_mount or only_the_mounts or no_path or survives and 5.10",
+    "views_and_files": (
+        "test_old_kernels.py test_views.py fs",
+        "probe_accepts or view_reaches and shared and 5.10 or no_path or operator_mount or only_the_mounts"
+        " or match_plain or shared_mapping",
     ),
-    "files": ("fs", ""),
+    "takeover": ("test_old_kernels.py", "survives and 5.10"),
     "faults": ("test_disks.py test_views.py", "power_loss or made_writable"),
     "data": ("test_fidelity.py test_scratch_layers.py", "setuid or never_reach"),
 }

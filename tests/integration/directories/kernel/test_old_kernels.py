@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories import control_protocol
+from hasys.directories import control_protocol, kernel_support
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.storage import standby_read_only_mount
 from hasys.linux.disks import process_holders
@@ -173,3 +173,7 @@ def test_mount_of_an_open_file_is_found_without_the_help_of_statx(monkeypatch: p
     expected = process_holders.stat_link("/proc/self/cwd")
     monkeypatch.setattr(process_holders, "_STATX_MNT_ID", 0)
     assert process_holders.stat_link("/proc/self/cwd") == expected
+
+
+def test_probe_accepts_a_kernel_whose_syncfs_reports_errors() -> None:
+    assert kernel_support._run_probe() == (0, "")
