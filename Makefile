@@ -290,10 +290,10 @@ manual: $(STAMP)  ## suite: run the commands of the tutorial and the guides on D
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
 
-host-networks: $(STAMP)  ## suite: firewalld, NetworkManager, Docker on Debian machines (root, long)
-	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
+host-networks: $(STAMP)  ## suite: firewalld, NetworkManager, Docker; bonds, VLANs and bridges (root, long)
+	@sh tools/debian.sh $(GUESTS) dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
-	@$(BIN)/pytest -q -s tests/e2e/host_networks $(ARGS)
+	@$(BIN)/pytest -q -s tests/e2e/host_networks tests/e2e/vm/test_stacked_interfaces.py $(ARGS)
 
 old-systems: $(STAMP)  ## suite: replicated directories on Linux 5.10, and hasys on glibc 2.28 (root, QEMU, long); ARGS="-k glibc"
 	@sh tools/debian.sh $(GUESTS)
