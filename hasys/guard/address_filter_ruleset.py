@@ -82,7 +82,6 @@ _CARRIER_IN = (
     BLOCKED4.format("ip daddr") + " drop",
     UNANNOUNCED4.format("arp daddr ip") + " arp saddr ip != @gated4 drop",  # let the Active's gratuitous ARP through
     "meta protocol ip6 jump ipv6_named_in",
-    _SOLICITATION_IN,
 )
 CARRIER_OUT = (
     BLOCKED4.format("ip saddr") + " drop",
@@ -158,11 +157,11 @@ def interface_chain_commands(
 ) -> str:
     """Return the commands that create the chains of an interface and replace their rules in one transaction."""
     name = chain_suffix(interface)
+    ingress: tuple[str, ...]
     ingress, egress = (_CARRIER_IN, CARRIER_OUT) if carries_addresses else (_OTHER_IN, _OTHER_OUT)
     if not has_egress_hook:
-        return _base_chain_commands(
-            table, f"in_{name}", interface, "ingress", (r for r in ingress if r != _SOLICITATION_IN)
-        )
+        return _base_chain_commands(table, f"in_{name}", interface, "ingress", ingress)
+    ingress = (*ingress, _SOLICITATION_IN) if carries_addresses else ingress
     mac_ingress, mac_egress = virtual_mac.interface_rules(interface, macs)
     return "\n".join((
         _base_chain_commands(table, f"in_{name}", interface, "ingress", (*ingress, *mac_ingress)),

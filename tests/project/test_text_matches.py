@@ -46,6 +46,7 @@ FOREIGN_TEXT = frozenset({
     "Channel ipv([46])\\n\\s+State:\\s+UP",
     "diversion ", "installed ",
     "Error: ", "No such file or directory", "^\\s*chain in_(\\S+) \\{", "elements = {", "scope global",
+    "type ipv6_addr", "table {}",
     ' "(?:[^"\\\\]|\\\\.)*"?                                      # a', "Failed to", "No such resource", "Cancel ",
     "connection {", "error|fatal|emerg|panic|fail|cannot|can't|could not|unable|d",
     "\\b(starting( up)?|recovering|activating)\\W*$|the database sy", "model name", "0+0 records in",

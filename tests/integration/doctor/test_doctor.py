@@ -155,20 +155,30 @@ def test_unloadable_config_is_a_finding_and_not_a_crash(hasys: Run, cluster_dir:
     assert "chmod 600" in result.stdout
 
 
-def test_kernel_that_rejects_the_guards_rules_is_bad(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Kernels before Linux 5.16 have no egress hook, so the guard accepts no address on them."""
-
+@pytest.mark.parametrize(
+    ("unsupported", "state", "code"),
+    [
+        ("no such rule", GOOD, "doctor.nftables_accepted"),
+        ("hook egress", GOOD, "doctor.nftables_without_egress_hook"),
+        ("hook ingress", BAD, "doctor.nftables_rejected"),
+    ],
+)
+def test_kernel_is_judged_by_the_rules_that_it_accepts(
+    monkeypatch: pytest.MonkeyPatch, unsupported: str, state: str, code: str
+) -> None:
     class OldKernelNft:
         def run(self, commands: str) -> str:
-            assert "hook egress" in commands
-            raise NftError("Could not process rule: Operation not supported")
+            if unsupported in commands:
+                raise NftError("Could not process rule: Operation not supported")
+            return ""
 
         def close(self) -> None: ...
 
     monkeypatch.setattr("os.geteuid", lambda: 0)
     monkeypatch.setattr(host_checks, "Nft", OldKernelNft)
     finding = host_checks.check_nftables()
-    assert (finding.state, "not supported" in finding.detail, "5.16" in finding.fix) == (BAD, True, True)
+    assert finding.state == state
+    assert has_message(finding.detail, code)
 
 
 def test_slow_disk_is_reported_with_its_latency(tmp_path: Path) -> None:

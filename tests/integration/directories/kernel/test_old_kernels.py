@@ -14,9 +14,9 @@ from hasys.directories import control_protocol, kernel_support
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.storage import standby_read_only_mount
 from hasys.linux.disks import process_holders
-from tests.integration.directories.kernel.test_scratch_layers import begin_upgrade, end_upgrade
 from tests.support import old_kernel
 from tests.support.directories.environment import Node, create_environment, snapshot_tree, wait_until
+from tests.support.directories.package_upgrade import begin_upgrade, end_upgrade
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")

@@ -9,28 +9,10 @@ import pytest
 
 from hasys.directories import control_protocol
 from hasys.directories.storage import standby_read_only_mount
-from hasys.directories.storage.scratch_layers import ScratchLayers
-from hasys.util.package_holds import PackageHolds
-from tests.support.directories.environment import Node, create_environment, wait_until
+from tests.support.directories.environment import create_environment, wait_until
+from tests.support.directories.package_upgrade import begin_upgrade, end_upgrade
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
-
-
-def begin_upgrade(node: Node) -> ScratchLayers:
-    PackageHolds(node.run_dir).add([os.getpid()])
-    layers = ScratchLayers(node.run_dir)
-    assert layers.mount() == {}
-    return layers
-
-
-def end_upgrade(node: Node) -> set[str]:
-    """Remove the layers, and return the names of the files that were changed in them."""
-    PackageHolds(node.run_dir).release([os.getpid()])
-    names: set[str] = set()
-    for layer in ScratchLayers(node.run_dir).detach():
-        names |= layer.changed_files().keys()
-        layer.discard()
-    return names
 
 
 def test_changes_in_a_layer_never_reach_the_replica(tmp_path: Path) -> None:
