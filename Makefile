@@ -297,7 +297,7 @@ host-networks: $(STAMP)  ## suite: firewalld, NetworkManager, Docker; bonds, VLA
 
 old-systems: $(STAMP)  ## suite: replicated directories on Linux 5.10, and hasys on glibc 2.28 (root, QEMU, long); ARGS="-k glibc"
 	@sh tools/debian.sh $(GUESTS)
-	@sh tools/python.sh
+	@sh tools/guest-python.sh
 	@sh tools/glibc.sh
 	@$(BIN)/pytest -q tests/e2e/old_systems $(ARGS)
 

@@ -162,6 +162,7 @@ nav:
           - reference/resources.md
           - reference/modules.md
           - reference/settings.md
+          - reference/platforms.md
           - reference/packages.md
           - reference/ports.md
           - reference/access.md
