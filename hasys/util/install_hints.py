@@ -6,8 +6,9 @@ contains a :func:`placeholder`, which :func:`resolve_placeholders` replaces once
 
 from __future__ import annotations
 
+import os
 import re
-import subprocess
+import shutil
 from contextlib import suppress
 
 from hasys.model.coded_messages import transform_keeping_codes
@@ -18,7 +19,6 @@ PROBE_SCRIPT = (
     "else for m in zypper dnf; do command -v $m >/dev/null && echo $m && break; done; fi"
 )
 """Prints the machine's package manager. Debian also offers dnf and Fedora offers apt, so dpkg's database decides."""
-_PROBE_TIMEOUT_SECONDS = 10
 _OTHER_NAMES = {
     # Debian: (Red Hat, SUSE). A package that is not listed has the same name everywhere.
     "apache2": ("httpd", "apache2"),
@@ -57,13 +57,14 @@ def _rpm_name(package: str) -> str:
 
 
 def detect_package_manager() -> str:
-    """Return the package manager of this machine, or apt if it has none of the three."""
-    with suppress(OSError, subprocess.TimeoutExpired):
-        result = subprocess.run(
-            ["/bin/sh", "-c", PROBE_SCRIPT], capture_output=True, text=True, check=False, timeout=_PROBE_TIMEOUT_SECONDS
-        )
-        return result.stdout.strip() or APT
-    return APT
+    """Return the package manager of this machine, or apt if it has none of the three.
+
+    The decision is that of :data:`PROBE_SCRIPT`. It starts no process, because the agent's event loop calls it.
+    """
+    with suppress(OSError):
+        if os.path.getsize(f"{os.environ.get('DPKG_ADMINDIR') or '/var/lib/dpkg'}/status"):
+            return APT
+    return next((manager for manager in (ZYPPER, DNF) if shutil.which(manager)), APT)
 
 
 def install_command(*packages: str) -> str:
