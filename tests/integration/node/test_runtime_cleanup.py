@@ -34,7 +34,12 @@ def test_address_filter_cgroup_and_run_directory_are_removed(
 ) -> None:
     config, nft_commands = removed_node
     assert runtime_cleanup.clean_up(config)
-    assert nft_commands == ["delete table netdev hasys_demo_n1", "delete table inet hasys_demo_n1.hold"]
+    assert nft_commands == [
+        "delete table netdev hasys_demo_n1",
+        "delete table inet hasys_demo_n1.out",
+        "delete table arp hasys_demo_n1.out",
+        "delete table inet hasys_demo_n1.hold",
+    ]
     assert not (tmp_path / "cgroup/hasys.demo-n1").exists()
     assert not (tmp_path / "run").exists()
 

@@ -24,6 +24,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
         "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/group_teardown.py",
         "reconciler/virtual_ip_index.py",
+        # An address must not be saved in a network profile.
+        "node/doctor/saved_virtual_ips.py",
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.
         "node/doctor/bgp.py", "reconciler/connection_holds.py", "reconciler/connection_sync/service.py",
         "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexed_objects.py",
@@ -101,9 +103,11 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # Packages stop and start units.
         "reconciler/package_upgrades.py", "reconciler/supervision.py",
         "workflows/module_rollback.py",
+        # SELinux and AppArmor confine the program of a unit.
+        "node/doctor/confined_services.py",
     ),
-    # A failed installation of a module keeps a service that is still starting.
-    "Application": ("workflows/module_rollback.py",),
+    # A failed installation of a module keeps a service that is still starting, and its program may be confined.
+    "Application": ("workflows/module_rollback.py", "node/doctor/confined_services.py"),
     "Database": ("workflows/module_rollback.py",),
     # An edit on a node is saved to the store.
     "ConfigFile": (
