@@ -37,6 +37,7 @@ ENTRY_POINT_FILES = (
     "hasys/cli/commands/processes.py",
     "hasys/node/process_entry.py",
     "hasys/store/main.py",
+    "hasys/portable/server.py",
     "hasys/guard/main.py",
     "hasys/guard/event_loop.py",
 )
