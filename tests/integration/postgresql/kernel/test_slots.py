@@ -70,6 +70,8 @@ async def test_lagging_consumer_misses_nothing_across_a_switchover_and_a_failove
         await wait_for_copies(second, "backup", "changes")
         await move(env)
         await second.query("insert into r values (2)")
+        await wait_for_query(first, HAS_SLOT, "backup")  # A physical slot is copied only once the standby is running.
+        await wait_for_copies(first, "backup", "changes")
         await move(env, crash=True)
         await first.query("insert into r values (3)")
         assert await consume(first) == [1, 2, 3]
