@@ -82,5 +82,5 @@ NODE_IDS = frozenset(id for ids in SMOKE.values() for id in ids)
 def pytest_itemcollected(item: pytest.Item) -> None:
     if item.nodeid in NODE_IDS:
         item.add_marker("smoke")
-    if item.nodeid in EXCLUSIVE:
+    if item.nodeid.partition("[")[0] in EXCLUSIVE:
         item.add_marker("exclusive")
