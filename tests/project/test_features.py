@@ -30,6 +30,7 @@ IDS = [
     "K1",
     "K2",
     "K3",
+    "K6",
     "K9",
 ]
 FEATURES = feature_rows()
