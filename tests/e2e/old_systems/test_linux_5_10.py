@@ -48,9 +48,9 @@ def guest(source: PortableSource, tmp_path_factory: pytest.TempPathFactory) -> I
 def test_kernel_tests_pass(guest: qemu.Guest, part: str) -> None:
     files, selection = PARTS[part]
     status, _ = guest.sh(
-        f"cd /source/tests/integration/directories/kernel && TMPDIR=/state HASYS_DIRECTORY_TIMEOUT=300"
+        f"cd /source/tests/integration/directories/kernel && PYTHONSAFEPATH=1 TMPDIR=/state HASYS_DIRECTORY_TIMEOUT=300"
         f" PYTHONPATH=/source:{bullseye.PYTHON_PREFIX}/portable:{LIBRARIES} PYTEST_DISABLE_PLUGIN_AUTOLOAD=1"
-        f" {bullseye.PYTHON_PREFIX}/bin/python3.11 -P -u -m pytest -v --tb=short --assert=plain -p pytest_timeout"
+        f" {bullseye.PYTHON_PREFIX}/bin/python3.11 -u -m pytest -v --tb=short --assert=plain -p pytest_timeout"
         f" -p no:cacheprovider --timeout=900 -m 'not deep' -k '{selection}' {files} >/dev/ttyS0 2>&1",
         timeout=_TIMEOUT_SECONDS,
         check=False,
