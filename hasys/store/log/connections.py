@@ -207,8 +207,9 @@ def set_socket_options(transport: asyncio.BaseTransport) -> None:
         return
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_SECONDS)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_SECONDS)
+    if hasattr(socket, "TCP_KEEPIDLE"):  # Python omits both options before Windows 10 version 1709.
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_SECONDS)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_SECONDS)
     sockets.limit_unacknowledged_data(sock, timeout_ms=USER_TIMEOUT_MS, unsent_bytes=MAX_UNSENT_BYTES)
 
 
