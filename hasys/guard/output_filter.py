@@ -79,17 +79,18 @@ def commands(main_table: str, address_interfaces: Collection[str], addresses: It
     )
     yield rules.chain_commands(inet, "carrier", _CARRIER)
     yield rules.chain_commands(inet, "other", _OTHER)
+    carriers = [f'oifname "{interface}" goto carrier' for interface in sorted(address_interfaces)]
     dispatch = (
         'oifname "lo" return',  # The netdev table covers it.
         # With br_netfilter, the hook also sees frames that only cross a bridge, such as the Active's to a guest.
         'meta oifkind "bridge" goto other',
-        *(f'oifname "{interface}" goto carrier' for interface in sorted(address_interfaces)),
+        *carriers,
         "goto other",
     )
     yield rules.chain_commands(inet, "leaving", dispatch, "postrouting priority 500")
-    yield rules.chain_commands(
-        inet, "sent", ("icmpv6 type nd-neighbor-advert jump ipv6_target",), "output priority 500"
-    )
+    # The output hook sees only the node's own packets, so it can treat a bridge like any other interface.
+    own_packets = ("icmpv6 type nd-neighbor-advert jump ipv6_target", *carriers)
+    yield rules.chain_commands(inet, "sent", own_packets, "output priority 500")
     yield rules.chain_commands(
         arp, "sent", (rules.UNANNOUNCED4.format("arp saddr ip") + " drop",), "output priority 500"
     )

@@ -108,19 +108,24 @@ def test_announcement_of_agent_passes_only_during_the_lease(host: Host, address:
 
 
 @proves("S1a")
-@pytest.mark.parametrize("on_bridge", [False, True], ids=["interface", "bridge"])
+@pytest.mark.parametrize("is_assigned", [True, False], ids=["assigned", "unassigned"])
+@pytest.mark.parametrize("interface", ["eth0", "br0"])
 @pytest.mark.parametrize(("address", "peer"), [(VIP4, PEER4), (VIP6, PEER6)])
-def test_program_sends_nothing_from_a_blocked_address(host: Host, address: str, peer: str, on_bridge: bool) -> None:
-    interface = "br0" if on_bridge else "eth0"
-    if on_bridge:
+def test_program_sends_nothing_from_a_blocked_address(
+    host: Host, address: str, peer: str, interface: str, is_assigned: bool
+) -> None:
+    """An IPv6 socket can send after its address was removed, and before the kernel has added the local route."""
+    if interface == "br0":
         host.rig.node.run(
             "ip link add br0 type bridge; ip addr flush eth0; ip link set eth0 master br0;"
             "sysctl -qw net.ipv6.conf.br0.accept_dad=0; ip link set br0 up"
         )
     address_filter = host.start_filter(interface)
-    host.rig.node.run(f"ip addr add {VIP4}/24 dev {interface}; ip addr add {VIP6}/64 dev {interface} nodad")
+    assigned4, assigned6 = VIPS if is_assigned else ("10.77.0.8", "fd77::8")
+    host.rig.node.run(f"ip addr add {assigned4}/24 dev {interface}; ip addr add {assigned6}/64 dev {interface} nodad")
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with host.rig.node.call(lambda: socket.socket(family, socket.SOCK_DGRAM)) as sender:
+        sender.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
         sender.bind((address, 0))
         with suppress(PermissionError):
             sender.sendto(b"x", (peer, 9))
