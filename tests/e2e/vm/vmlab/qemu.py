@@ -16,7 +16,8 @@ QEMU = ("qemu-system-x86_64", "-machine", "pc", "-nodefaults", "-no-user-config"
 """The ``microvm`` machine type is not used, because it boots this kernel unreliably."""
 ACCELERATORS = {
     "kvm": ("-accel", "kvm", "-cpu", "host,arch-capabilities=off"),
-    "tcg": ("-accel", "tcg,thread=multi,tb-size=256", "-cpu", "max"),
+    # The extensions of newer processors, such as AVX, take longer to emulate than the code that they replace.
+    "tcg": ("-accel", "tcg,thread=multi,tb-size=512", "-cpu", "Westmere,+rdrand"),
 }
 KERNEL_OPTIONS = (
     "console=ttyS0", "quiet", "panic=1", "net.ifnames=0", "mitigations=off", "nokaslr", "random.trust_cpu=on",
