@@ -290,7 +290,7 @@ manual: $(STAMP)  ## suite: run the commands of the tutorial and the guides on D
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
 
-host-networks: $(STAMP)  ## suite: firewalld, NetworkManager, Docker; bonds, VLANs and bridges (root, long)
+host-networks: $(STAMP)  ## suite: firewalld, ufw, NetworkManager, systemd-networkd, Docker; bonds, VLANs and bridges (root, long)
 	@sh tools/debian.sh $(GUESTS) dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/host_networks tests/e2e/vm/test_stacked_interfaces.py $(ARGS)

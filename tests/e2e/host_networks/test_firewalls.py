@@ -1,4 +1,4 @@
-"""hasys behind real firewalld, on a cluster with a single network. Run with ``make host-networks``."""
+"""hasys behind real firewalld and ufw, on a cluster with a single network. Run with ``make host-networks``."""
 
 from __future__ import annotations
 
@@ -50,6 +50,22 @@ def test_firewalld(servers: Servers) -> None:
 
     servers["n1"].run("firewall-cmd --permanent --zone=internal --remove-port=7413/udp")
     web.survive_on("n1", firewall_advice(servers, "n1"))
+    assert firewall_advice(servers, "n1") == ""
+    web.switch_over()
+    web.cut_power()
+
+
+def test_ufw(servers: Servers) -> None:
+    boot(servers, ["ufw"])
+    for name in NODES:
+        servers[name].run(f"ufw allow {PORT}/tcp && ufw --force enable")
+    create_cluster_with_printed_commands(servers)
+    web = WebService(servers)
+    web.survive("ufw reload", "systemctl restart ufw", "ufw disable", "ufw --force enable", "ufw --force reset")
+
+    for name in NODES:
+        servers[name].run(f"ufw allow {PORT}/tcp; ufw allow from 192.0.2.0/28 to any port 7410:7413 proto tcp")
+        web.survive_on(name, "ufw allow in on eth0 to any port 7413 proto udp && ufw --force enable")
     assert firewall_advice(servers, "n1") == ""
     web.switch_over()
     web.cut_power()

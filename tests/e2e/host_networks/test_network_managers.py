@@ -1,4 +1,4 @@
-"""hasys beside real NetworkManager, on a cluster with a single network.
+"""hasys beside real NetworkManager and systemd-networkd, on a cluster with a single network.
 
 Run with ``make host-networks``.
 """
@@ -75,3 +75,34 @@ def test_network_manager(servers: Servers) -> None:
     web.survive_on(web.active, "nmcli device reapply eth0")
     web.survive_on(web.active, "nmcli connection up lan")
     web.survive_on(web.active, "systemctl restart NetworkManager && nm-online -s")
+
+
+def test_systemd_networkd(servers: Servers) -> None:
+    def configure(name: str, *settings: str) -> None:
+        lines = ["[Match]", "Name=eth0", "[Network]", f"Address={address6(name)}/64", *settings, ""]
+        servers.write(name, "/etc/systemd/network/lan.network", "\n".join(lines))
+
+    def static(name: str) -> tuple[str, str]:
+        return f"Address={ADDRESSES[name]}/24", f"Gateway={GATEWAY}"
+
+    boot(servers)
+    start_dhcp_server(servers)
+    for name in NODES:
+        configure(name, *static(name))
+        servers[name].run(f"{RELEASE_INTERFACE}; systemctl enable --now systemd-networkd")
+        servers[name].run("/lib/systemd/systemd-networkd-wait-online --ipv4 --interface eth0:routable")
+    servers.create_cluster()
+    web = WebService(servers)
+    restart, reconfigure = "systemctl restart systemd-networkd", "networkctl reconfigure eth0"
+    web.survive("touch /etc/systemd/network/lan.network && networkctl reload", reconfigure, restart)
+    web.survive("systemctl stop systemd-networkd.socket systemd-networkd", "systemctl start systemd-networkd")
+
+    for settings in ([*static("n1"), "KeepConfiguration=static"], ["DHCP=ipv4"]):
+        configure("n1", *settings)
+        web.survive_on("n1", "networkctl reload")
+        web.survive_on("n1", reconfigure)
+        web.survive_on("n1", restart)
+    survive_renewal(web)
+    web.survive_on("n1", "networkctl renew eth0")
+    web.switch_over()
+    web.cut_power()
