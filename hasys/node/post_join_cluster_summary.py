@@ -1,4 +1,4 @@
-"""A one-line summary of the cluster's state, as seen by a member that has just joined."""
+"""The messages that a member prints after it has joined, including a one-line summary of the cluster."""
 
 from __future__ import annotations
 
@@ -159,3 +159,14 @@ def _serves_cluster(connection: socket.socket, cluster_id: str) -> bool:
         return False
     except TimeoutError:  # A server that is busy may be this cluster's.
         return True
+
+
+def describe_member(config: NodeConfig) -> str:
+    """Return the message that tells which member this machine has become."""
+    return msg(
+        "cli_join.joined",
+        "this machine is {node} of cluster {cluster}; its keys are stored only in {directory}",
+        node=config.name,
+        cluster=config.cluster,
+        directory=config.path.parent,
+    )

@@ -20,7 +20,7 @@ from hasys.node.doctor.arbiter import check_sharing, lock_lifetime_of, probe_sto
 from hasys.node.doctor.host_checks import BAD, GOOD, require_supported_machine
 from hasys.node.doctor.router import check_configured_router
 from hasys.node.join import JoinAttempt
-from hasys.node.post_join_cluster_summary import wait_for_cluster
+from hasys.node.post_join_cluster_summary import describe_member, wait_for_cluster
 from hasys.node.shared_witness import installation
 from hasys.node.shared_witness.registry import Registry
 from hasys.node.systemd_unit_installer import install_service
@@ -123,16 +123,7 @@ def _report_router(config: NodeConfig) -> None:
 
 def _start_member(config: NodeConfig) -> None:
     """Install and start the member's service, or print how to start it if systemd is not running."""
-    directory = config.path.parent
-    echo(
-        msg(
-            "cli_join.joined",
-            "this machine is {node} of cluster {cluster}; its keys are stored only in {directory}",
-            node=config.name,
-            cluster=config.cluster,
-            directory=directory,
-        )
-    )
+    echo(describe_member(config))
     if installation.should_share(config, unit_dir := systemd_unit_installer.UNIT_DIR):
         installation.share(config, unit_dir, start=True, on_progress=echo, on_warning=warn)
         if Registry().is_running():

@@ -10,10 +10,9 @@ from hasys.api.join.token import parse_token
 from hasys.cli.output_translation import echo, warn
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.model.coded_messages import msg
 from hasys.node import paths as node_paths
 from hasys.node.join import JoinAttempt
-from hasys.node.post_join_cluster_summary import wait_for_cluster
+from hasys.node.post_join_cluster_summary import describe_member, wait_for_cluster
 from hasys.node.windows_services import WindowsService, require_administrator
 from hasys.util.files import ensure_private_directory
 
@@ -34,15 +33,7 @@ def join(token: str | None, home: Path | None) -> None:
     if home:
         ensure_private_directory(home := home.resolve())
     config = JoinAttempt(parsed_token, home, warn).run()
-    echo(
-        msg(
-            "cli_join.joined",
-            "this machine is {node} of cluster {cluster}; its keys are stored only in {directory}",
-            node=config.name,
-            cluster=config.cluster,
-            directory=config.path.parent,
-        )
-    )
+    echo(describe_member(config))
     _start(config)
 
 
