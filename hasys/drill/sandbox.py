@@ -70,6 +70,7 @@ def build(staging: str, directories: Iterable[str], restored: Mapping[str, str])
         os.chmod(upper, stat.S_IMODE(info.st_mode))
         options = "lowerdir={},upperdir={},workdir={}".format(*map(_escape_overlay_path, (point, upper, work)))
         try:
+            os.makedirs(root + point, exist_ok=True)  # Its parent may be on a file system that the drill omits.
             namespaces.mount("drill", root + point, "overlay", NODEV, options)
         except OSError as e:
             raise Refused(
@@ -98,7 +99,7 @@ def build(staging: str, directories: Iterable[str], restored: Mapping[str, str])
 
 
 def _system_mount_points() -> Iterator[str]:
-    """Yield the mount points of the root file system and of the disks in /etc/fstab.
+    """Yield the mount points of the root file system and of the disks and overlays in /etc/fstab.
 
     Other file systems may be unmounted at any time, and a drill must not keep them busy.
     """
@@ -114,7 +115,7 @@ def _system_mount_points() -> Iterator[str]:
         ):
             continue
         if (root_mount is not None and visible.device == root_mount.device) or (
-            point in _read_fstab() and visible.source.startswith("/dev/")
+            point in _read_fstab() and (visible.source.startswith("/dev/") or visible.type == "overlay")
         ):
             yield point
 
