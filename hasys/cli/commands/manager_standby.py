@@ -10,7 +10,7 @@ import click
 
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.manager.protection.settings import load_protection
-from hasys.manager.protection.snapshot import StandbyDirectory, take_snapshot, verify_snapshot
+from hasys.manager.protection.snapshot import StandbyDirectory, copy_user_certificate, take_snapshot, verify_snapshot
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound
 from hasys.model.log_format import log_to_stderr
@@ -18,11 +18,15 @@ from hasys.model.manager_protection import DATA_DIRECTORY
 
 
 @click.command(hidden=True)
-def snapshot() -> None:
+@click.option("--certificate", type=click.Path(path_type=Path))
+@click.option("--key", type=click.Path(path_type=Path))
+def snapshot(certificate: Path | None, key: Path | None) -> None:
     """Copy this node's replica of the manager's data for the standby service. That service invokes this command."""
     log_to_stderr(role="manager")
     # systemd hides the directories of other dynamic users from this service, even from a command that runs as root.
     take_snapshot(Path(f"/proc/1/root{DATA_DIRECTORY}"), StandbyDirectory())
+    if certificate and key:
+        copy_user_certificate((certificate, key), StandbyDirectory())
 
 
 @click.command(hidden=True)

@@ -57,6 +57,11 @@ class StandbyDirectory:
     def certificate(self) -> tuple[Path, Path]:
         return self.snapshot / "page.crt", self.snapshot / "page.key"
 
+    @property
+    def user_certificate(self) -> tuple[Path, Path]:
+        """The copies of the certificate and the key that the user gave to ``hasys manager install``."""
+        return self.path / "tls/page.crt", self.path / "tls/page.key"
+
 
 def take_snapshot(replica: Path, standby: StandbyDirectory) -> None:
     """Replace the snapshot. It includes the database only if an emergency instance was requested."""
@@ -71,6 +76,14 @@ def take_snapshot(replica: Path, standby: StandbyDirectory) -> None:
         except OSError as error:
             log.warning("cannot copy %s: %s", replica, error)
     _create_empty_directory(standby.snapshot, owner)
+
+
+def copy_user_certificate(files: tuple[Path, Path], standby: StandbyDirectory) -> None:
+    """Copy a certificate and its key, which only root may be able to read, for the user of the standby service."""
+    owner = standby.path.stat()
+    _create_empty_directory(standby.user_certificate[0].parent, owner)
+    for source, target in zip(files, standby.user_certificate, strict=True):
+        _copy_file(None, str(source.resolve()), target, owner)
 
 
 def verify_snapshot(standby: StandbyDirectory, now: float) -> float | None:
@@ -112,7 +125,7 @@ def _copy_tree(source: Path, target: Path, owner: os.stat_result, *, is_complete
                 _copy_file(descriptor, name, destination / name, owner)
 
 
-def _copy_file(directory: int, name: str, target: Path, owner: os.stat_result) -> None:
+def _copy_file(directory: int | None, name: str, target: Path, owner: os.stat_result) -> None:
     if not stat.S_ISREG(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode):
         return
     with open(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=directory), "rb") as source:

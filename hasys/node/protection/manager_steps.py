@@ -14,7 +14,7 @@ from pathlib import Path
 
 from hasys import __version__
 from hasys.manager.protection.settings import load_protection
-from hasys.manager.protection.snapshot import STANDBY_DIRECTORY
+from hasys.manager.protection.snapshot import STANDBY_DIRECTORY, StandbyDirectory
 from hasys.model.coded_messages import msg
 from hasys.model.manager_protection import (
     DATA_DIRECTORY,
@@ -136,12 +136,19 @@ def install(protection: ManagerProtection, node: str) -> None:
 
 def _render_standby_unit(protection: ManagerProtection, node: str, certificate: tuple[Path, Path] | None) -> str:
     """Return the unit. It starts and stops with the member, so that an uninstalled node does not serve its replica."""
-    snapshot = shlex.join([sys.executable, "-P", "-m", "hasys", "manager", "snapshot"]).replace("%", "%%")
-    text = _STANDBY.render_unit(["manager", "standby", node], certificate)
-    text = text.replace("\nExecStart=", f"\nExecStartPre=+{snapshot}\nExecStart=")
+    snapshot, standby = [sys.executable, "-P", "-m", "hasys", "manager", "snapshot"], ["manager", "standby", node]
+    if certificate is not None:  # LoadCredential= is not used, because systemd 247 then cannot run ExecStartPre=.
+        snapshot += _certificate_options(certificate)
+        standby += _certificate_options(StandbyDirectory().user_certificate)
+    command = shlex.join(snapshot).replace("%", "%%")
+    text = _STANDBY.render_unit(standby).replace("\nExecStart=", f"\nExecStartPre=+{command}\nExecStart=")
     if (UNIT_DIR / (member := f"hasys-{protection.cluster}-{node}.service")).exists():
         text = text.replace("[Unit]\n", f"[Unit]\nPartOf={member}\n").replace("=multi-user.target", f"={member}")
     return unit_files.with_checksum_header(_STANDBY.unit, text)
+
+
+def _certificate_options(files: tuple[Path, Path]) -> list[str]:
+    return ["--certificate", str(files[0]), "--key", str(files[1])]
 
 
 def adapt_listen_address(node: str) -> None:

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from hasys.lab.shell import run
+from hasys.manager.certificate import ensure_certificate
+from hasys.model.manager_protection import SETTINGS_FILE, ManagerProtection
 from hasys.node.manager_systemd_units import SandboxedService
+from hasys.node.protection.manager_steps import _render_standby_unit
+from hasys.util import dataclass_json
 from tests import ROOT
 from tests.e2e.oldkernel.guests import PYTHON, TIMEOUT, create_guest, prepare_image
 from tests.e2e.vm.guests import missing_prerequisite
@@ -52,3 +57,18 @@ def test_sandboxed_service_can_read_its_certificate(guest: Guest) -> None:
     guest.sh("umask 077; echo certificate >/etc/page.crt; echo key >/etc/page.key")
     guest.sh("cat >/etc/systemd/system/probe.service", stdin=unit)
     guest.sh("systemctl daemon-reload && systemctl start probe.service", timeout=TIMEOUT)
+
+
+@pytest.mark.parametrize("mode", ["legacy"])
+def test_standby_of_a_protected_manager_serves_the_certificate_of_the_user(guest: Guest, tmp_path: Path) -> None:
+    files = ensure_certificate(tmp_path)
+    for file in files:
+        guest.sh(f"umask 077; cat >/etc/{file.name}", stdin=file.read_text())
+    protection = ManagerProtection("shop", "manager", "127.0.0.2", 7443, {"n1": "127.0.0.1"})
+    guest.sh(f"install -D -m644 /dev/stdin {SETTINGS_FILE}", stdin=dataclass_json.encode(protection).decode())
+    unit = _render_standby_unit(protection, "n1", (Path("/etc/page.crt"), Path("/etc/page.key")))
+    guest.sh("cat >/etc/systemd/system/standby.service", stdin=unit.replace(sys.executable, PYTHON))
+    start = "systemctl daemon-reload && systemctl start standby.service || { journalctl -u standby; exit 1; }"
+    guest.sh(start, timeout=TIMEOUT)
+    fetch = "import ssl; print(ssl.get_server_certificate(('127.0.0.1', 7443)), end='')"
+    assert guest.sh(f'python3 -c "{fetch}"', timeout=TIMEOUT) == files[0].read_text()

@@ -97,6 +97,18 @@ def test_snapshot_follows_no_symbolic_link(
     assert os.listdir(outside) == ["secret"]
 
 
+def test_user_certificate_is_copied_through_a_link_and_follows_a_renewal(
+    tmp_path: Path, standby: StandbyDirectory
+) -> None:
+    (tmp_path / "live.crt").symlink_to("archived.crt")
+    (tmp_path / "key").write_text("key")
+    for text in ("first", "renewed"):
+        (tmp_path / "archived.crt").write_text(text)
+        snapshot.copy_user_certificate((tmp_path / "live.crt", tmp_path / "key"), standby)
+        assert [file.read_text() for file in standby.user_certificate] == [text, "key"]
+    assert not standby.user_certificate[1].stat().st_mode & 0o077
+
+
 def test_old_damaged_or_missing_replica_is_not_served(replica: Path, standby: StandbyDirectory) -> None:
     take_snapshot(replica, standby)
     assert verify_snapshot(standby, time.time()) is not None
