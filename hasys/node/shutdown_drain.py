@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
@@ -12,7 +13,7 @@ from hasys.config.arbiter import NFS, SMB
 from hasys.guard import arbiter_worker
 from hasys.guard import client as guard
 from hasys.model.coded_messages import concat, msg, restore_codes
-from hasys.model.errors import HasysError, Unavailable
+from hasys.model.errors import HasysError, TimedOut, Unavailable, Unknown
 from hasys.node import systemd
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
@@ -29,6 +30,7 @@ _CONNECT_TIMEOUT_SECONDS = 5.0
 """Time limit for finding a server that knows which groups run on this node."""
 _TIMEOUT_MARGIN_SECONDS = 10.0
 """Added to the longest stop timeout to allow for the start on the other node and for a lost datagram."""
+_GUARD_TIMEOUT_SECONDS = 1.0
 _POLL_SECONDS = 1.0
 """Interval between two checks whether the cluster still has a majority."""
 
@@ -39,9 +41,8 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
     The results are passed to ``on_progress``. A failure is not raised, so that the shutdown continues.
     """
     try:
-        on_progress(
-            msg("hand_over.result", "hand-over: {message}", message=asyncio.run(_drain_node(config, on_progress)))
-        )
+        result = asyncio.run(_drain_or_wait_for_fence(config, on_progress))
+        on_progress(msg("hand_over.result", "hand-over: {message}", message=result))
     except HasysError as error:
         on_progress(msg("hand_over.failed", "hand-over failed, stopping anyway: {error}", error=error))
     if config.common_stop is not None:
@@ -67,6 +68,28 @@ def _run_common_stop_command(stop_command: NodeCommand) -> str:
     except OSError as e:
         return f"{stop_command.command[0]}: {e.strerror}"
     return msg("hand_over.common_stop_exit", "exit status {status}", status=result.returncode)
+
+
+async def _drain_or_wait_for_fence(config: NodeConfig, on_progress: ProgressCallback) -> str:
+    """Drain the node. Without a majority, keep trying until the leases have ended and the guard has fenced the groups.
+
+    The guard stops next, so nothing would end the programs of a group whose lease is still valid now. In a two-node
+    cluster, a lease does not end with the majority.
+    """
+    clock, deadline = asyncio.get_running_loop().time, None
+    while True:
+        try:
+            return await _drain_node(config, on_progress)
+        except (Unavailable, Unknown) as error:
+            if config.policy or isinstance(error, TimedOut):
+                raise
+            leases: list[float] = []
+            with suppress(HasysError):
+                leases = await _read_remaining_leases(config)
+            if not leases or (deadline is not None and clock() > deadline):
+                raise
+            deadline = deadline or clock() + max(leases) + _TIMEOUT_MARGIN_SECONDS
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
@@ -140,11 +163,16 @@ async def _guard_permits_any_group(config: NodeConfig) -> bool:
     In a two-node cluster a lease outlives the majority, and a graceful stop that has begun must get its full time.
     """
     try:
-        async with guard.connect(config.guard_socket, timeout=_POLL_SECONDS) as client:
-            status = await client.status()
+        return bool(await _read_remaining_leases(config))
     except HasysError:
         return True
-    return any(group["permitted"] or group["remaining_ms"] for group in status["groups"])
+
+
+async def _read_remaining_leases(config: NodeConfig) -> list[float]:
+    """Return the seconds that remain of the lease of each group that the guard lets run."""
+    async with guard.connect(config.guard_socket, timeout=_GUARD_TIMEOUT_SECONDS) as client:
+        status = await client.status()
+    return [group["remaining_ms"] / 1000 for group in status["groups"] if group["permitted"] or group["remaining_ms"]]
 
 
 def _extend_shutdown_timeout(needed_seconds: float, on_progress: ProgressCallback) -> None:

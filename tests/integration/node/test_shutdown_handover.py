@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -81,6 +84,47 @@ def test_handover_gives_up_and_lets_node_stop_when_cluster_is_unavailable(
     local_cluster.connect_error = Unreached(reason)
     hand_over(load(cluster_dir / "n1"))
     assert has_message(capsys.readouterr().err, "hand_over.failed", error=reason)
+
+
+def script_guard(monkeypatch: pytest.MonkeyPatch, is_permitted: Callable[[], bool]) -> None:
+    """Replace the guard with one that has the group web."""
+
+    async def status() -> dict[str, object]:
+        return {"groups": [{"group": "web", "permitted": is_permitted(), "remaining_ms": 0}]}
+
+    monkeypatch.setattr(shutdown_drain.guard, "connect", lambda *_, **__: nullcontext(SimpleNamespace(status=status)))
+    monkeypatch.setattr(shutdown_drain, "_POLL_SECONDS", 0.001)
+
+
+def test_node_without_majority_stops_only_after_its_guard_has_fenced_the_groups(
+    local_cluster: FakeCluster, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    local_cluster.connect_error = Unreached("no server reached")
+    answers = [True, True, False]
+    script_guard(monkeypatch, lambda: answers.pop(0))
+    hand_over(load(cluster_dir / "n1"))
+    assert answers == []
+
+
+def test_drain_is_repeated_if_the_majority_returns_before_the_lease_ends(
+    local_cluster: FakeCluster, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    local_cluster.put(web_group())
+    local_cluster.changes = [operation_ends("Succeeded")]
+    local_cluster.connect_error = Unreached("no server reached")
+    script_guard(monkeypatch, lambda: not setattr(local_cluster, "connect_error", None))
+    hand_over(load(cluster_dir / "n1"))
+    assert len(local_cluster.operations) == 1
+
+
+def test_group_that_needs_no_majority_does_not_block_the_shutdown(
+    local_cluster: FakeCluster, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    local_cluster.connect_error = Unreached("no server reached")
+    script_guard(monkeypatch, lambda: True)
+    monkeypatch.setattr(shutdown_drain, "_TIMEOUT_MARGIN_SECONDS", 0.01)
+    hand_over(load(cluster_dir / "n1"))
+    assert has_message(capsys.readouterr().err, "hand_over.failed")
 
 
 def test_failed_drain_is_reported_with_its_reason(
