@@ -1,6 +1,7 @@
-"""Install, upgrade and remove the packages with apt and dnf, on a machine that runs a group.
+"""Install, upgrade and remove the packages with apt and dnf, on machines that each run a group.
 
-Debian 11 stands in for the distributions that need hasys-python, and Debian 12 for those that do not.
+Debian 11 stands in for the distributions that need hasys-python, and Debian 12 for those that do not. The machines form
+one cluster, because the only voter of a cluster is not restarted by an upgrade.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import json
 import platform
 import shutil
 import subprocess
+import threading
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
@@ -17,6 +19,7 @@ from pathlib import Path
 
 import pytest
 
+from hasys.lab.cluster import hasys_command
 from hasys.lab.shell import run, until
 from tests.e2e.install import doc_commands, root_filesystems
 from tests.e2e.install.bare_machine import BareMachine
@@ -32,12 +35,12 @@ PYTHON = "/usr/lib/hasys/bin/python"
 LATER = Release("999.0.0", platform.machine(), 2_000_000_000)
 MANIFEST = """apiVersion: hasys/v1
 kind: Group
-metadata: {name: idle}
-spec: {nodes: [{name: n1}]}
+metadata: {name: NODE}
+spec: {nodes: [{name: NODE}]}
 ---
 apiVersion: hasys/v1
 kind: Application
-metadata: {name: sleeper, group: idle}
+metadata: {name: NODE-sleeper, group: NODE}
 spec: {run: {command: [sleep, "987654"]}}
 """
 CHECK_RUNTIME_SCRIPT = """
@@ -72,7 +75,6 @@ class System:
     """A booted machine whose home directory has the packages in ``current`` and their next versions in ``later``."""
 
     machine: BareMachine
-    address: str
     manager: str
     needs_private_python: bool
 
@@ -94,7 +96,8 @@ class System:
 
         def is_running() -> bool:
             result = self.machine.run("hasys status -o json", check=False)
-            return result.status == 0 and json.loads(result.output)["groups"][0]["phase"] == "Running"
+            groups = json.loads(result.output)["groups"] if result.status == 0 else []
+            return any((group["name"], group["phase"]) == (self.machine.name, "Running") for group in groups)
 
         until(is_running, TIMEOUT_SECONDS, "the group to run", every=2)
         return self.machine.run("pgrep -fx 'sleep 987654'").output
@@ -129,19 +132,21 @@ def _ensure_later_version(package: Path, manager: str) -> Path:
 
 @pytest.fixture(scope="module")
 def life_cycles(debs: Sequence[Path]) -> Iterator[Mapping[str, Future[None]]]:
-    """Start the life cycle of each system, on independent machines of one lab."""
+    """Start the life cycle of each system, on the machines of one lab."""
     with lab_or_skip() as lab, ThreadPoolExecutor(len(SYSTEMS)) as pool:
-        started = {}
+        settings, barrier, started = lab.record.data / "shop", threading.Barrier(len(SYSTEMS)), {}
+        nodes = [f"--node=m{host}=192.0.2.{10 + host}" for host in range(1, len(SYSTEMS) + 1)]
+        run(*hasys_command(), "init", "--cluster=shop", "--profile=wan", f"--out={settings}", *nodes)
         for host, name in enumerate(SYSTEMS, 1):
             manager, _, suite = name.rpartition("-")
             needed = debs if suite == "bullseye" else debs[:1]
             rootfs = root_filesystems.ensure_rootfs(suite, needed)
             later = [_ensure_later_version(package, manager) for package in needed]
             current = debs if manager == "apt-get" else [*debs[0].parent.glob(f"hasys*.{platform.machine()}.rpm")]
-            address = f"192.0.2.{10 + host}"
-            machine = BareMachine(lab, f"m{host}", host, rootfs, f"{address}/24")
-            system = System(machine, address, manager, needs_private_python=suite == "bullseye")
-            started[name] = pool.submit(_run_life_cycle, system, current, later)
+            machine = BareMachine(lab, f"m{host}", host, rootfs, f"192.0.2.{10 + host}/24")
+            system = System(machine, manager, needs_private_python=suite == "bullseye")
+            started[name] = pool.submit(_run_life_cycle, system, current, later, settings, barrier)
+            started[name].add_done_callback(lambda future: future.exception() and barrier.abort())
         yield started
 
 
@@ -158,7 +163,7 @@ def _prepare(system: System, current: Sequence[Path], later: Sequence[Path]) -> 
         (home / directory).mkdir()
         for file in files:
             shutil.copy(file, home / directory)
-    (home / "group.yaml").write_text(MANIFEST)
+    (home / "group.yaml").write_text(MANIFEST.replace("NODE", system.machine.name))
     (home / "check.py").write_text(CHECK_RUNTIME_SCRIPT)
     if system.manager == "dnf":
         _set_up_dnf(system, home)
@@ -182,14 +187,20 @@ def _set_up_dnf(system: System, home: Path) -> None:
     system.machine.run("dnf install -y base python3")
 
 
-def _run_life_cycle(system: System, current: Sequence[Path], later: Sequence[Path]) -> None:
+def _run_life_cycle(
+    system: System, current: Sequence[Path], later: Sequence[Path], settings: Path, barrier: threading.Barrier
+) -> None:
+    """The machines are upgraded at the same time. ``barrier`` keeps them in the cluster until all have finished."""
     _prepare(system, current, later)
     _install(system)
-    system.sh(f"hasys init --cluster shop --node n1={system.address} --profile wan --out shop")
-    system.sh("mkdir /etc/hasys/shop && cp -a shop/n1 shop/client /etc/hasys/shop")
-    system.sh("hasys install --config /etc/hasys/shop/n1/node.yaml --start")
+    node = system.machine.name
+    shutil.copytree(settings, system.machine.machine.root / "root/shop")
+    barrier.wait()
+    system.sh(f"mkdir /etc/hasys/shop && cp -a shop/{node} shop/client /etc/hasys/shop")
+    system.sh(f"hasys install --config /etc/hasys/shop/{node}/node.yaml --start")
     until(lambda: not system.machine.run("hasys apply -f group.yaml", check=False).status, TIMEOUT_SECONDS, "a leader")
     application = system.wait_for_application()
+    barrier.wait()
 
     for name in ("hasys-python", "hasys") if system.needs_private_python else ("hasys",):
         before = system.hasys_processes()
@@ -198,6 +209,7 @@ def _run_life_cycle(system: System, current: Sequence[Path], later: Sequence[Pat
         assert system.wait_for_application() == application
 
     _refuse_removal(system, application)
+    barrier.wait()
     _remove(system)
 
 
@@ -240,8 +252,9 @@ def _refuse_removal(system: System, application: str) -> None:
 
 def _remove(system: System) -> None:
     system.sh(f"{system.manager} remove -y 'hasys*'")
-    system.sh("pgrep -f '[-]m hasys|^sleep 987654'", status=1)
-    system.sh("test -e /etc/hasys/shop/n1/node.yaml")
+    system.sh("journalctl --no-pager -q -u 'hasys-shop-m?.service'")
+    system.sh("pgrep -af '[-]m hasys|^sleep 987654'", status=1)
+    system.sh(f"test -e /etc/hasys/shop/{system.machine.name}/node.yaml")
     if system.manager == "apt-get":
         system.sh("apt-get purge -y 'hasys*'")
     assert system.sh(FIND_REMAINS).split() == ([] if system.manager == "apt-get" else ["/etc/hasys"])
