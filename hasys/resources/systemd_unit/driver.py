@@ -32,7 +32,13 @@ from hasys.resources.application.service_interface import Service, ServiceExit, 
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.systemd_unit import start_blocker, unit_checks_and_drop_in
-from hasys.resources.systemd_unit.systemctl import RELOAD_TIMEOUT_SECONDS, Systemctl, UnitStatus
+from hasys.resources.systemd_unit.systemctl import (
+    QUERY_TIMEOUT_SECONDS,
+    RELOAD_TIMEOUT_SECONDS,
+    START_QUERY_TIMEOUT_SECONDS,
+    Systemctl,
+    UnitStatus,
+)
 from hasys.v1 import objects_pb2
 
 log = logging.getLogger(__name__)
@@ -135,7 +141,7 @@ class SystemdService(Service):
         """Return the status of the unit. Raise ``PermanentError`` if the unit cannot run in a group on this node."""
         if error := self._systemctl.availability_error():
             raise PermanentError(error)
-        status = await self._query_unit()
+        status = await self._query_unit(START_QUERY_TIMEOUT_SECONDS)
         if error := _find_obstacle(self._unit, status, self._systemctl):
             raise PermanentError(error)
         return status
@@ -147,19 +153,19 @@ class SystemdService(Service):
                 path.endswith(f".d/{unit_checks_and_drop_in.DROP_IN_NAME}") for path in status.get_list("DropInPaths")
             )
             if await self._install_drop_in(status):
-                status = await self._query_unit()
+                status = await self._query_unit(START_QUERY_TIMEOUT_SECONDS)
         if self._has_moved and status.is_active_or_pending and not self.paths.load_record():
             await self._kill_standby_instance()
-            status = await self._query_unit()
+            status = await self._query_unit(START_QUERY_TIMEOUT_SECONDS)
         await self._record_unit_cgroup(status)
         await self._context.wait_for_permit()  # The guard now knows the unit's cgroup.
-        self._triggers = await self._triggers_of(status)
+        self._triggers = await self._triggers_of(status, START_QUERY_TIMEOUT_SECONDS)
         enabled_triggers = [trigger["Id"] for trigger in self._triggers if unit_checks_and_drop_in.is_enabled(trigger)]
         self._save_unit_record(status)
         start_blocker.allow(self._systemctl.runtime_dir, self._unit)  # The record keeps it from being blocked again.
         if status.is_exiting:
             await self._kill_leftover_processes()
-        await self._systemctl.call("reset-failed", "--", self._unit)
+        await self._systemctl.call("reset-failed", "--", self._unit, timeout=START_QUERY_TIMEOUT_SECONDS)
         code, output = 1, ""
         with anyio.move_on_after(self._start_timeout):
             code, output = await self._systemctl.call("start", "--", *enabled_triggers, self._unit, timeout=math.inf)
@@ -171,7 +177,7 @@ class SystemdService(Service):
         if code:
             await self._capture_journal()
             raise StartFailed(concat(self._unit, ": ", output), code)
-        status = await self._query_unit()
+        status = await self._query_unit(START_QUERY_TIMEOUT_SECONDS)
         if status["ConditionResult"] == "no" and not status.is_active_or_pending:
             raise StartFailed(
                 msg(
@@ -367,13 +373,13 @@ class SystemdService(Service):
             self.status = status
             self.on_change()
 
-    async def _triggers_of(self, status: UnitStatus) -> Sequence[UnitStatus]:
+    async def _triggers_of(self, status: UnitStatus, timeout: float = QUERY_TIMEOUT_SECONDS) -> Sequence[UnitStatus]:
         names = status.get_list("TriggeredBy")
-        return await self._systemctl.show(*names) if names else ()
+        return await self._systemctl.show(*names, timeout=timeout) if names else ()
 
-    async def _query_unit(self) -> UnitStatus:
+    async def _query_unit(self, timeout: float = QUERY_TIMEOUT_SECONDS) -> UnitStatus:
         """Return the status of the unit. Raise ``TemporaryError`` on failure."""
-        return (await self._systemctl.show(self._unit))[0]
+        return (await self._systemctl.show(self._unit, timeout=timeout))[0]
 
     # ------------------------------------------------------------------------------------------------ stop
 

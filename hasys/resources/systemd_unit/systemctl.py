@@ -18,6 +18,11 @@ QUERY_TIMEOUT_SECONDS = 3.0
 
 systemd answers within milliseconds unless it hangs, or is briefly unavailable during ``systemctl daemon-reexec``.
 """
+START_QUERY_TIMEOUT_SECONDS = 20.0
+"""The timeout for the calls that precede and follow the start of a unit.
+
+A failure of these uses up a restart, and a machine is often busiest while it boots or takes groups over.
+"""
 RELOAD_TIMEOUT_SECONDS = 60.0
 """The timeout for a reload, which reads every unit of the machine and runs the generators."""
 
@@ -138,9 +143,9 @@ class Systemctl:
             else msg("systemd_unit.no_systemd", "a SystemdUnit cannot run on this node because systemd is not PID 1")
         )
 
-    async def show(self, *units: str) -> Sequence[UnitStatus]:
+    async def show(self, *units: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> Sequence[UnitStatus]:
         """Return the status of each unit. Raise ``TemporaryError`` on failure."""
-        code, text = await self._run(QUERY_TIMEOUT_SECONDS, "show", f"--property={','.join(PROPERTIES)}", "--", *units)
+        code, text = await self._run(timeout, "show", f"--property={','.join(PROPERTIES)}", "--", *units)
         parsed = [dict(line.split("=", 1) for line in part.splitlines() if "=" in line) for part in text.split("\n\n")]
         if code or len(parsed) != len(units):
             raise TemporaryError(f"systemctl show {' '.join(units)}: {text.strip()[-200:]}")

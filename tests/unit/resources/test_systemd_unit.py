@@ -16,7 +16,7 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, Supervision, TemporaryError
 from hasys.resources.systemd_unit.driver import START_LINK, create_systemd_unit_driver
-from hasys.resources.systemd_unit.systemctl import UnitStatus
+from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS, UnitStatus
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message, pattern, starts_with_message
@@ -41,6 +41,8 @@ class FakeSystemd:
         }
         self.node_properties = {"Id": NODE_UNIT, "ActiveState": "active"}
         self.unresponsive = self.skips_start = self.reload_fails = False
+        self.latency = 0.0
+        """The seconds that each answer takes."""
         self.hanging_starts = 0
         """The number of upcoming starts that never finish."""
         self.log: list[str] = []
@@ -56,16 +58,17 @@ class FakeSystemd:
     async def journal_tail(self, unit: str) -> str:
         return "printed\n"
 
-    async def show(self, *units: str) -> list[UnitStatus]:
-        await checkpoint()
-        if self.unresponsive:
+    async def _wait_for_answer(self, timeout: float) -> None:
+        await anyio.sleep(min(self.latency, timeout))
+        if self.unresponsive or self.latency > timeout:
             raise TemporaryError("systemd does not answer")
+
+    async def show(self, *units: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> list[UnitStatus]:
+        await self._wait_for_answer(timeout)
         return [UnitStatus(dict(self.node_properties if unit == NODE_UNIT else self.properties)) for unit in units]
 
-    async def call(self, *args: str, timeout: float = 1.0) -> tuple[int, str]:
-        await checkpoint()
-        if self.unresponsive:
-            raise TemporaryError("systemd does not answer")
+    async def call(self, *args: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> tuple[int, str]:
+        await self._wait_for_answer(timeout)
         self.log.append(" ".join(args))
         if args[0] == "daemon-reload":
             if self.reload_fails:
@@ -160,6 +163,13 @@ async def test_permit_is_requested_again_once_cgroup_of_unit_is_known(tmp_path: 
         target = CgroupTarget(str(harness.systemd.cgroups / "db.slice" / UNIT))
         assert harness.permit_requests[-1] == (target,)
         assert harness.systemd.log == ["daemon-reload", f"reset-failed -- {UNIT}", f"start -- {UNIT}"]
+
+
+async def test_unit_starts_without_a_restart_while_systemd_is_slow(tmp_path: Path) -> None:
+    async with running(tmp_path, lambda systemd: setattr(systemd, "latency", 8.0)) as harness:
+        await anyio.sleep(60)
+        assert harness.condition[0] == State.RUNNING
+        assert (harness.starts, harness.events) == (1, [])
 
 
 async def test_live_unit_keeps_running_while_systemd_is_unresponsive(tmp_path: Path) -> None:
