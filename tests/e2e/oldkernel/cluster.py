@@ -73,7 +73,7 @@ ExecStart={PYTHON} -m tests.e2e.vm.patient store run --config /etc/hasys/vm/$NOD
 END
 echo fuse >/etc/modules-load.d/fuse.conf
 modprobe fuse
-{HASYS} install --config /etc/hasys/vm/$NODE/node.yaml
+{HASYS} install --config /etc/hasys/vm/$NODE/node.yaml --apply
 systemctl daemon-reload
 systemctl enable --now --no-block hasys-vm-$NODE.service
 sync

@@ -40,7 +40,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 def active(cluster: OldCluster) -> Iterator[str]:
     """Yield the Active of a settled cluster, and check the invariants after the test."""
     name = cluster.settle()
-    assert sum("sleep 100000" in line for line in cluster.group_processes(name)) == 4
+    assert {"1000001", "1000002"} <= {line.split()[-1] for line in cluster.group_processes(name)}
     yield name
     cluster.check_invariants()
 

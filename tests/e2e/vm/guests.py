@@ -298,7 +298,8 @@ class VmEnv:
         if _LIBC.unshare(_CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), "unshare")
         run("ip", "link", "set", "lo", "up")
-        run("ip", "link", "add", "br0", "type", "bridge")
+        # Without an address of its own, the bridge borrows that of a port, and changes it when that port leaves.
+        run("ip", "link", "add", "br0", "address", "02:00:00:77:00:fe", "type", "bridge")
         run("ip", "addr", "add", f"{HOST}/24", "dev", "br0")
         run("ip", "link", "set", "br0", "up")
         for name in NODES:
