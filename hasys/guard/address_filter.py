@@ -419,6 +419,7 @@ class AddressFilter:
     def _run_transaction_with_deadline(self, until: Mapping[str, float], build: TransactionBuilder) -> None:
         """Run a transaction whose timeouts expire by ``until``, and retry if the kernel rejects it as too late."""
         for _ in range(MAX_ATTEMPTS):
+            before_fuse = self._clock()  # A pause right after the kernel has added the fuse also lets it expire.
             self._run_element_operations(
                 [
                     *_idempotent_delete_operations("held", _FUSE_KEY),
@@ -433,7 +434,7 @@ class AddressFilter:
             try:
                 self._send([ElementOperation(False, "held", _FUSE_KEY), *build(ms)])
             except NftError as e:
-                if e.missing and self._clock() - started >= FUSE_SECONDS / 2:
+                if e.missing and self._clock() - before_fuse >= FUSE_SECONDS / 2:
                     self.stats.expired_fuses += 1
                     continue
                 raise self._classify_error(e, until) from None

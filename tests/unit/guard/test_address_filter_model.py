@@ -171,10 +171,20 @@ def test_late_transaction_is_rejected_by_kernel_and_recomputed(clock: PausingClo
     address_filter, kernel = make_filter(clock)
     address_filter.hold("web", {WEB}, clock.now + 0.5)
     until = clock.now + 0.6
-    clock.pauses = [STEP_SECONDS, STEP_SECONDS, STEP_SECONDS, 0.1]  # gain check, fuse, start, then late into the kernel
+    clock.pauses = [*[STEP_SECONDS] * 4, 0.1]  # gain check, clock, fuse, start, then late into the kernel
     assert address_filter.extend({"web": until}) == {}
     assert address_filter.stats.expired_fuses == 1
     assert until - MARGIN_SECONDS - 0.002 <= kernel.expiry(WEB) <= until - MARGIN_SECONDS + FUSE_SECONDS
+
+
+@pytest.mark.parametrize("step", range(6))
+def test_one_short_pause_at_any_step_costs_no_lease(clock: PausingClock, step: int) -> None:
+    address_filter, kernel = make_filter(clock)
+    clock.pauses = [*[STEP_SECONDS] * step, 0.05]
+    address_filter.hold("web", {WEB}, clock.now + 0.5)
+    clock.pauses = [*[STEP_SECONDS] * step, 0.05]
+    assert address_filter.extend({"web": clock.now + 1.0}) == {}
+    assert kernel.is_live(WEB)
 
 
 def test_extension_gives_up_and_blocks_when_process_is_always_late(clock: PausingClock) -> None:

@@ -278,7 +278,7 @@ def test_refresh_computed_before_freeze_does_not_unblock_expired_address(
     end = time.monotonic() + 1.0
     address_filter.hold("web", {VIP4, VIP6}, end)
     assert VIP4 in list_live_set(nft)
-    clock.freeze_after_read(2, lambda: time.monotonic() > end and VIP4 not in list_live_set(nft))
+    clock.freeze_after_read(3, lambda: time.monotonic() > end and VIP4 not in list_live_set(nft))
     errors = address_filter.extend({"web": end + 1000})
     assert isinstance(errors["web"], LeaseExpired)
     assert VIP4 not in list_live_set(nft)
@@ -288,7 +288,7 @@ def test_first_unblock_computed_before_freeze_is_rejected(
     bare_filter: tuple[AddressFilter, FreezableClock, Nft],
 ) -> None:
     address_filter, clock, nft = bare_filter
-    clock.freeze_after_read(1, lambda: is_fuse_expired(nft), skip=2000)
+    clock.freeze_after_read(2, lambda: is_fuse_expired(nft), skip=2000)
     with pytest.raises(LeaseExpired):
         address_filter.hold("web", {VIP4}, time.monotonic() + 1000)
     assert VIP4 not in list_live_set(nft)
@@ -300,7 +300,7 @@ def test_late_refresh_is_recomputed_to_end_with_lease(
     address_filter, clock, nft = bare_filter
     address_filter.hold("web", {VIP4}, time.monotonic() + 1000)
     expired_before = address_filter.stats.expired_fuses
-    clock.freeze_after_read(2, lambda: is_fuse_expired(nft), skip=500)
+    clock.freeze_after_read(3, lambda: is_fuse_expired(nft), skip=500)
     assert address_filter.extend({"web": time.monotonic() + 2000}) == {}
     assert address_filter.stats.expired_fuses > expired_before
     remaining_ms = address_filter_ruleset.parse_element_expiries(list_live_set(nft))[VIP4]
