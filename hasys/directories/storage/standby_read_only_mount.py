@@ -251,13 +251,22 @@ def _find_hasys_mount(path: str, include_writable: bool = False, below_scratch: 
         if not below_scratch:
             return top
         top = mount_table.mount_at([m for m in table if m is not top], path)
-    if top is None or top.type == "fuse.hasys" or (top.type, top.source) == ("tmpfs", _SOURCE):
+    if top is None or _covers_view(top):
         return top
-    parent = next((m for m in table if m.id == top.parent), None)
+    by_id = {m.id: m for m in table}
+    parent = by_id.get(top.parent)
+    # On a shared mount, the kernel repeats each mount that covers the view underneath the view.
+    while parent is not None and parent.point == path and (_covers_view(parent) or _is_scratch_layer(parent)):
+        parent = by_id.pop(parent.parent, None)
     if parent is None or top.device != parent.device or (top.writable and not include_writable):
         return None
     own_root = (parent.root.rstrip("/") + path.removeprefix(parent.point.rstrip("/"))).rstrip("/") or "/"
     return top if top.root == own_root else None
+
+
+def _covers_view(mount: Mount) -> bool:
+    """Return whether a mount is the file system of a worker, or the empty directory of a hidden Standby."""
+    return mount.type == "fuse.hasys" or (mount.type, mount.source) == ("tmpfs", _SOURCE)
 
 
 def _mount(source: str, path: str, type: str, flags: int, options: str) -> None:

@@ -213,3 +213,23 @@ def test_view_is_read_only_in_an_existing_private_mount_namespace(tmp_path: Path
     command = ["unshare", "--mount", "sh", "-c", shared, "sh", sys.executable, "-c", _PRIVATE_MOUNTS_SCRIPT, tmp_path]
     assert "Read-only file system" in subprocess.run(command, capture_output=True, text=True, check=True).stderr
     assert list(tmp_path.iterdir()) == []
+
+
+_UNCOVER = """
+import os, subprocess, sys
+from hasys.directories.storage import standby_read_only_mount as view
+from hasys.drill import namespaces
+path = sys.argv[1]
+subprocess.run(["mount", "--make-rshared", "/"], check=True)
+view.mount_view(path, hidden=True)
+namespaces.unshare_mounts()
+view.unmount_in_namespace(path)
+os.rename(f"{path}/before", f"{path}/after")
+"""
+
+
+def test_replica_is_uncovered_in_a_namespace_on_a_machine_with_shared_mounts(tmp_path: Path) -> None:
+    """systemd shares all mounts. Whatever is mounted on the view then also appears underneath it."""
+    (tmp_path / "before").touch()
+    subprocess.run(["unshare", "--mount", sys.executable, "-c", _UNCOVER, tmp_path], check=True)
+    assert os.listdir(tmp_path) == ["after"]
