@@ -22,6 +22,7 @@ from hasys.node.doctor import host_checks
 from hasys.node.doctor.apparmor import check_apparmor
 from hasys.node.doctor.arbiter import check_arbiter
 from hasys.node.doctor.async_replica_free_space import check_batch_space
+from hasys.node.doctor.audit_log import check_audit_log
 from hasys.node.doctor.bgp import check_bgp
 from hasys.node.doctor.ca_key import check_ca_key
 from hasys.node.doctor.connectivity import check_connectivity
@@ -195,6 +196,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
             yield owner_finding
         yield from check_selinux(config)
         yield from check_apparmor(config)
+        yield from check_audit_log()
         yield from check_dns_names(config)
         yield from check_bgp(config)
         yield from check_saved_virtual_ips(config)

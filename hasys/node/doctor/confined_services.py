@@ -79,10 +79,15 @@ def recent_denials() -> list[dict[str, str]]:
     since = time.time() - RECENT_HOURS * 3600
     journal = ("journalctl", "--quiet", "--output=cat", f"--since=@{since:.0f}", "--lines=20000")
     lines = command_output(*journal, "_TRANSPORT=kernel", "_TRANSPORT=audit").splitlines()
+    return list(parse_denials([*lines, *read_audit_log(_AUDIT_TAIL_BYTES).splitlines()], since))
+
+
+def read_audit_log(max_bytes: int) -> str:
+    """Return the end of auditd's log, or an empty string if it cannot be read."""
     with suppress(OSError), AUDIT_LOG.open("rb") as log:
-        log.seek(max(0, log.seek(0, os.SEEK_END) - _AUDIT_TAIL_BYTES))
-        lines += log.read().decode(errors="replace").splitlines()
-    return list(parse_denials(lines, since))
+        log.seek(max(0, log.seek(0, os.SEEK_END) - max_bytes))
+        return log.read().decode(errors="replace")
+    return ""
 
 
 def parse_denials(lines: Iterable[str], since: float) -> Iterator[dict[str, str]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ from hasys.directories.fuse import mount
 from hasys.linux import selinux
 from hasys.model.errors import Refused
 from hasys.node import replica_labels
-from hasys.node.doctor import apparmor
+from hasys.node.doctor import apparmor, audit_log, confined_services
 from hasys.node.doctor import selinux as checks
 from hasys.node.doctor.confined_services import ProtectedGroup, parse_denials
 from hasys.node.doctor.host_checks import GOOD, WARN
@@ -99,3 +100,19 @@ def test_apparmor_denial_is_reported() -> None:
     line = 'audit(200.1:3): apparmor="DENIED" operation="open" profile="db" name="/etc/x" comm="w" denied_mask="r"'
     (finding,) = apparmor.check_denials(GROUP, ["db"], parse_denials([line], since=100))
     assert finding.detail.endswith("db was denied 'r' on /etc/x")
+
+
+@pytest.mark.parametrize(
+    ("age", "table", "is_reported"),
+    [(-600, "hasys_shop_n1", True), (600, "hasys_shop_n1", False), (-600, "nat", False)],
+)
+def test_audit_log_is_reported_only_while_it_receives_lease_renewals(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, age: int, table: str, is_reported: bool
+) -> None:
+    monkeypatch.setattr(confined_services, "AUDIT_LOG", tmp_path / "audit.log")
+    assert list(audit_log.check_audit_log()) == []
+    (tmp_path / "audit.log").write_text(
+        f"type=NETFILTER_CFG msg=audit({time.time() - age:.3f}:226): table={table}:131 family=5 entries=3 "
+        'op=nft_register_setelem pid=949 subj=unconfined comm="python"\n'
+    )
+    assert ["augenrules" in finding.fix for finding in audit_log.check_audit_log()] == [True] * is_reported
