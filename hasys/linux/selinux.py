@@ -16,6 +16,8 @@ XATTR = "security.selinux"
 SELINUXFS = Path("/sys/fs/selinux")
 _DISK_FILE_SYSTEM = "system_u:object_r:fs_t"
 """The label that the reference policy and Red Hat's give to a file system such as ext4 or XFS, without its level."""
+_OUTPUT_PIPE = "system_u:object_r:hasys_output_t"
+"""The policy module of hasys defines this label."""
 _UNLABELED_TYPES = ("unlabeled_t", "file_t")
 _FILE_CONTEXTS_BACKEND = 0
 
@@ -53,6 +55,11 @@ def is_defined(label: str) -> bool:
     return True
 
 
+def _with_level(label: str) -> str:
+    """Add the lowest level to a label if the policy has levels. Return an empty string if it lacks the label."""
+    return next(filter(is_defined, (f"{label}:s0", label)), "")
+
+
 def mount_options(label: str) -> str:
     """Return the options, each after a comma, that give ``label`` to every file of a new mount.
 
@@ -62,7 +69,7 @@ def mount_options(label: str) -> str:
     """
     if not label or not is_defined(label):
         return ""
-    disk = next(filter(is_defined, (f"{_DISK_FILE_SYSTEM}:s0", _DISK_FILE_SYSTEM)), "")
+    disk = _with_level(_DISK_FILE_SYSTEM)
     return f',context="{label}"' + (f",fscontext={disk}" if disk else "")
 
 
@@ -71,6 +78,12 @@ def set_label(path: str | Path, label: str) -> None:
     if label:
         with suppress(OSError):
             os.setxattr(path, XATTR, label.encode() + b"\0", follow_symlinks=False)
+
+
+def label_output_pipe(path: Path) -> None:
+    """Let a confined program write to a named pipe that it inherits. This needs the policy module of hasys."""
+    if mode():
+        set_label(path, _with_level(_OUTPUT_PIPE))
 
 
 def label_replacement(new: Path, path: Path) -> None:

@@ -17,6 +17,8 @@ from pathlib import Path
 import anyio
 from anyio.abc import TaskGroup
 
+from hasys.linux import selinux
+
 RETAINED_BYTES = 64 * 1024
 """The amount of output that is kept when a file is truncated."""
 TRUNCATE_AT_BYTES = 4 * RETAINED_BYTES
@@ -96,6 +98,7 @@ class _OutputPipe:
         file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         with contextlib.suppress(FileExistsError):
             os.mkfifo(self._path, 0o600)
+        selinux.label_output_pipe(self._path)
         self._fd = os.open(self._path, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
         with contextlib.suppress(OSError):  # If not permitted, keep the default size.
             fcntl.fcntl(self._fd, fcntl.F_SETPIPE_SZ, PIPE_BYTES)

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from hasys.lab import database
 from hasys.lab.cluster import hasys_command
 from hasys.lab.played import Play
 from hasys.lab.shell import run, until
@@ -21,6 +22,7 @@ from hasys.modules.test_spec import parse_tests
 from tests.e2e.vm.confined_guests import ConfinedLab, ConfinedMachine, build_disk
 from tests.e2e.vm.guests import NODES, READY_TIMEOUT, missing_prerequisite
 from tests.e2e.vm.servers import GuestCluster
+from tests.support.lab.environment import VIP
 
 pytestmark = [
     pytest.mark.long,
@@ -72,7 +74,7 @@ spec: {path: /etc/my.cnf, content: "[client]\\n"}
 apiVersion: hasys/v1
 kind: SharedDisk
 metadata: {name: disk, group: files}
-spec: {device: /dev/vdb, mountPoint: /var/lib/pgsql, fsType: ext4}
+spec: {device: /dev/vdb, mountPoint: /var/lib/pgsql/data, fsType: ext4}
 """
 IMAGE_LABEL = "system_u:object_r:virt_image_t:s0:c1,c5"
 READER = """apiVersion: hasys/v1
@@ -97,7 +99,7 @@ spec: {unit: app.service, after: [allowed, other]}
 """
 CONFINE_READER = """mkdir /srv/allowed /srv/other; echo secret >/srv/other/file; cp /bin/dash /usr/local/bin/app
 apparmor_parser -r <<END
-profile app /usr/{,local/}bin/app { /usr/** rmix, /etc/ld.so.cache r, /srv/allowed/** rwk, }
+profile app /usr/{,local/}bin/app { /usr/** rmix, /etc/ld.so.cache r, signal, /srv/allowed/** rwk, }
 END
 cat >/etc/systemd/system/app.service <<END
 [Service]
@@ -194,6 +196,33 @@ def test_confined_mariadb_fails_over_without_a_denial_or_a_lost_row() -> None:
         assert denied.union(denials(guests["n2"])) == set()
 
 
+def test_confined_postgresql_fails_over_without_a_denial_or_a_lost_row() -> None:
+    with running_cluster("selinux", "systemctl start postgresql@15-main") as (cluster, guests):
+        cluster.apply(guests["n1"].sh(f"hasys new postgresql --address {VIP}/24 --out db.yaml >/dev/null; cat db.yaml"))
+        cluster.wait_redundant("db", timeout=READY_TIMEOUT)
+        (passwords := cluster.lab.record.data / "pgpass").touch(0o600)
+        passwords.write_text(guests["n1"].sh("cat /root/.pgpass"))
+        rows = database.Writer(cluster.lab, VIP, passwords)
+
+        def check_serves(node: str) -> None:
+            cluster.wait_running("db", node, READY_TIMEOUT)
+            before = len(rows.confirmed())
+            until(lambda: len(rows.confirmed()) > before + 20, READY_TIMEOUT, "the client to commit")
+            assert rows.lost() == 0
+            assert set(map(type_of, guests[node].sh("ps -C postgres -o label=").split())) == {"postgresql_t"}
+            report(f"{node} serves all {len(rows.confirmed())} acknowledged rows")
+
+        check_serves("n1")
+        assert denials(guests["n1"]) == []
+        cluster.lab.power_off("n1")
+        check_serves("n2")
+        cluster.lab.power_on("n1")
+        cluster.wait_redundant("db", timeout=2 * READY_TIMEOUT)
+        cluster.hasys("switchover", "db", timeout=READY_TIMEOUT)
+        check_serves("n1")
+        assert denials(guests["n1"]) + denials(guests["n2"]) == []
+
+
 def test_labels_through_the_life_cycle_of_a_group() -> None:
     setup = f"mkdir -p /srv/images /var/www/html; chcon {IMAGE_LABEL} /srv/images; chcon -R -t var_t /var/www"
     with running_cluster("selinux", f"{setup}; mkfs.ext4 -q /dev/vdb", ["n1"]) as (cluster, guests):
@@ -205,7 +234,7 @@ def test_labels_through_the_life_cycle_of_a_group() -> None:
         cluster.apply(LABELED_FILES)
         cluster.wait_running("files", timeout=READY_TIMEOUT)
         assert guest.sh("touch /srv/images/disk /var/www/html/page; stat -c %C /srv/images/disk") == IMAGE_LABEL
-        assert types("/var/www/html/page", "/etc/my.cnf", "/var/lib/pgsql") == [
+        assert types("/var/www/html/page", "/etc/my.cnf", "/var/lib/pgsql/data") == [
             "var_t",
             "mysqld_etc_t",
             "postgresql_db_t",
@@ -237,7 +266,7 @@ def test_labels_through_the_life_cycle_of_a_group() -> None:
             "the unmount",
             every=2,
         )
-        assert guest.sh("restorecon -nRv /var/www /var/lib/pgsql") == ""
+        assert guest.sh("restorecon -nRv /var/www /var/lib/pgsql/data") == ""
         assert types("/var/www/html/new", "/srv/images/disk") == ["httpd_sys_content_t", "virt_image_t"]
         assert denials(guest) == []
 
@@ -254,12 +283,14 @@ def test_apparmor_applies_its_path_rules_to_a_replicated_directory() -> None:
             ("look", "profile app does not allow /srv/other"),
             ("look", "group app, last 24 hours: app was denied 'r' on /srv/other/file"),
         ]
-        # After a lazy unmount, an open file stays usable, but a new open in the detached mount has no path.
-        script = "exec 3>>log; touch /srv/allowed/ready; sleep 10; echo more >&3 && echo written; echo >new"
-        output = guest.sh(
-            f"unshare -m sh -c \"cd /srv/allowed; app -c '{script}' & "
-            'until [ -e ready ]; do sleep 0.2; done; cd /; umount -l /srv/allowed; wait" 2>&1'
-        )
-        assert "written" in output
-        assert "Permission denied" in output
-        assert "disconnected path" in guest.sh("cat /var/log/audit/audit.log")
+        findings = json.loads(guest.sh("hasys doctor -o json 2>/dev/null || true"))
+        (remedy,) = (finding["mend"] for finding in findings if finding["check"] == "audit log")
+        guest.sh(remedy)
+        until(lambda: not doctor(guest, "audit log"), READY_TIMEOUT, "the renewals to leave the audit log")
+
+        # AppArmor denies access to a mount that has been detached, so the service must get the new one.
+        guest.sh("rm /srv/allowed/log")
+        cluster.hasys("stop", "app", timeout=READY_TIMEOUT)
+        cluster.hasys("start", "app", timeout=READY_TIMEOUT)
+        until(lambda: guest.sh("cat /srv/allowed/log || true") == "started", READY_TIMEOUT, "a new write", every=1)
+        assert "disconnected path" not in guest.sh("cat /var/log/audit/audit.log")
