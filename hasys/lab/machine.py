@@ -35,6 +35,7 @@ mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mount -t tmpfs -o mode=755 tmpfs /run
 echo "$name" > /run/hostname
 [ ! -e /etc/hostname ] || mount --bind /run/hostname /etc/hostname
+mount --make-rshared /  # systemd does this on a server, but not in a container.
 echo booted
 exec >> "$log" 2>&1
 set +e

@@ -17,6 +17,7 @@ PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _BOOT_SCRIPT = f"""
 set -e
 root=$1 disk=$2 shared=$3; shift 3
+mount --make-rprivate /  # pivot_root needs this.
 mkdir -p "$disk/root" "$disk/work"
 ip addr flush dev eth0 scope global
 mount -t overlay overlay -o "lowerdir=$root,upperdir=$disk/files,workdir=$disk/work" "$disk/root"
@@ -48,8 +49,7 @@ for device in null zero full random urandom tty; do cp -a /dev/$device dev/$devi
 [ -z "$shared" ] || cp -a "$shared" dev/sdb
 pivot_root . mnt
 umount -l /mnt
-# systemd needs a shared /run to pass credentials to a service, but sets that up only outside containers.
-mount --make-shared /run
+mount --make-rshared /  # systemd does this on a server, but not in a container.
 exec env -i container=lab {PATH} /lib/systemd/systemd --show-status=no
 """
 """PID 1 of a machine.
