@@ -16,8 +16,6 @@ XATTR = "security.selinux"
 SELINUXFS = Path("/sys/fs/selinux")
 _DISK_FILE_SYSTEM = "system_u:object_r:fs_t"
 """The label that the reference policy and Red Hat's give to a file system such as ext4 or XFS, without its level."""
-_OUTPUT_PIPE = "system_u:object_r:hasys_output_t"
-"""The policy module of hasys defines this label."""
 _UNLABELED_TYPES = ("unlabeled_t", "file_t")
 _FILE_CONTEXTS_BACKEND = 0
 
@@ -80,10 +78,10 @@ def set_label(path: str | Path, label: str) -> None:
             os.setxattr(path, XATTR, label.encode() + b"\0", follow_symlinks=False)
 
 
-def label_output_pipe(path: Path) -> None:
-    """Let a confined program write to a named pipe that it inherits. This needs the policy module of hasys."""
+def set_type(path: Path, file_type: str) -> None:
+    """Label one of hasys's own files with a type such as ``postgresql_etc_t``, if the policy defines that type."""
     if mode():
-        set_label(path, _with_level(_OUTPUT_PIPE))
+        set_label(path, _with_level(f"system_u:object_r:{file_type}"))
 
 
 def label_replacement(new: Path, path: Path) -> None:

@@ -98,7 +98,7 @@ class _OutputPipe:
         file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         with contextlib.suppress(FileExistsError):
             os.mkfifo(self._path, 0o600)
-        selinux.label_output_pipe(self._path)
+        selinux.set_type(self._path, "hasys_output_t")  # The policy module lets confined programs write to it.
         self._fd = os.open(self._path, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
         with contextlib.suppress(OSError):  # If not permitted, keep the default size.
             fcntl.fcntl(self._fd, fcntl.F_SETPIPE_SZ, PIPE_BYTES)

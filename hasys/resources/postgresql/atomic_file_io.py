@@ -27,6 +27,12 @@ def write_file(path: Path, text: str, user: str, mode: int = 0o600, *, durable: 
     _replace(path, text, (account.pw_uid, account.pw_gid), mode, durable=durable)
 
 
+def make_runtime_directory(directory: Path) -> None:
+    """Create a directory below /run for files that the server reads. Raise ``OSError`` on failure."""
+    directory.mkdir(mode=0o711, parents=True, exist_ok=True)
+    selinux.set_type(directory, "postgresql_etc_t")
+
+
 def rewrite_keeping_permissions(path: Path, text: str, user: str) -> None:
     """Replace the content of one of the user's files, keeping its owner and mode. Raise ``OSError`` on failure."""
     if not path.exists():

@@ -27,6 +27,7 @@ from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import distribution_unit, wal_retention
 from hasys.resources.postgresql.atomic_file_io import (
+    make_runtime_directory,
     read_file,
     rewrite_keeping_permissions,
     with_blocks_of,
@@ -455,7 +456,7 @@ class ManagedConfig:
         return any(file.name > MANAGED_CONFIG_NAME for file in self.persistent_file.parent.glob("[!.]*.conf"))
 
     def _create_runtime_dir(self) -> None:
-        self.runtime_file.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
+        make_runtime_directory(self.runtime_file.parent)
 
     def _remove_from_auto_conf(self, names: Collection[str]) -> None:
         """Remove these settings from postgresql.auto.conf, which overrides every other file."""

@@ -131,8 +131,8 @@ def running_cluster(
 
         def install(name: str) -> None:
             guest, home = guests[name], f"/etc/hasys/demo/{name}"
-            archive = run("sh", "-c", f"tar -C {cluster.folder / name} -cz . | base64")
-            guest.sh(f"mkdir -p {home}; base64 -d | tar -C {home} -xz", archive)
+            archive = run("sh", "-c", f"tar -C {cluster.folder} -cz {name} client | base64")
+            guest.sh("mkdir -p /etc/hasys/demo; base64 -d | tar -C /etc/hasys/demo -xz", archive)
             report(f"{name} has booted")
             guest.sh(first_node_setup if name == "n1" else "true")
             guest.sh(f"modprobe fuse; hasys install --config {home}/node.yaml --start; sync")

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from hasys.model.coded_messages import msg, program_output
-from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.atomic_file_io import make_runtime_directory, write_file
 from hasys.resources.postgresql.configuration.file_set import FileKind
 from hasys.resources.postgresql.configuration.syntax import join_lines, last_values
 from hasys.resources.postgresql.local_instance_discovery import (
@@ -43,7 +43,7 @@ def find_settings_error(settings: ManagedConfig, lines: Sequence[str]) -> str:
 def _parse_with_server(settings: ManagedConfig, lines: Sequence[str]) -> str:
     cluster, directory = settings.cluster, settings.runtime_file.parent
     file = settings.runtime_file.with_suffix(f".check-{os.urandom(4).hex()}")
-    directory.mkdir(mode=0o711, parents=True, exist_ok=True)
+    make_runtime_directory(directory)
     write_file(file, join_lines(lines), cluster.user, durable=False)
     # With another data directory, the server does not also read the present postgresql.auto.conf.
     options = ["-c", f"config_file={file}", "-c", f"data_directory={directory}", "-c", "lc_messages=C"]
