@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import sys
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import pytest
 
-from hasys.lab import database
 from hasys.lab.cluster import hasys_command
 from hasys.lab.played import Play
-from hasys.lab.shell import run, until
+from hasys.lab.shell import LabError, run, until
 from hasys.linux.selinux import type_of
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.test_spec import parse_tests
@@ -202,16 +202,28 @@ def test_confined_postgresql_fails_over_without_a_denial_or_a_lost_row() -> None
         cluster.wait_redundant("db", timeout=READY_TIMEOUT)
         (passwords := cluster.lab.record.data / "pgpass").touch(0o600)
         passwords.write_text(guests["n1"].sh("cat /root/.pgpass"))
-        rows = database.Writer(cluster.lab, VIP, passwords)
+        numbers, acknowledged = itertools.count(), set()
+
+        def sql(statement: str) -> str:  # The lab's continuous writer would overload a guest.
+            connection = f"host={VIP} user=postgres passfile={passwords} connect_timeout=10"
+            return cluster.lab.client.run("psql", "-qXtA", connection, "-c", statement)
+
+        def insert() -> bool:
+            with suppress(LabError):
+                sql(f"insert into t values ({(number := next(numbers))})")
+                acknowledged.add(number)
+                return True
+            return False
 
         def check_serves(node: str) -> None:
             cluster.wait_running("db", node, READY_TIMEOUT)
-            before = len(rows.confirmed())
-            until(lambda: len(rows.confirmed()) > before + 20, READY_TIMEOUT, "the client to commit")
-            assert rows.lost() == 0
+            for _ in range(10):
+                until(insert, READY_TIMEOUT, "the client to commit", every=1)
+            assert acknowledged <= set(map(int, sql("select n from t").split()))
             assert set(map(type_of, guests[node].sh("ps -C postgres -o label=").split())) == {"postgresql_t"}
-            report(f"{node} serves all {len(rows.confirmed())} acknowledged rows")
+            report(f"{node} serves all {len(acknowledged)} acknowledged rows")
 
+        sql("create table t (n int)")
         check_serves("n1")
         assert denials(guests["n1"]) == []
         cluster.lab.power_off("n1")
