@@ -66,8 +66,13 @@ def parse_mountinfo(text: str) -> tuple[Mount, ...]:
 
 
 def mount_at(mounts: Iterable[Mount], point: str) -> Mount | None:
-    """Return the mount that is visible at a mount point, which is the last one mounted there."""
-    return next((m for m in reversed(tuple(mounts)) if m.point == point), None)
+    """Return the mount that is visible at a mount point.
+
+    That is not always the last one, because the kernel puts a propagated mount underneath an existing one.
+    """
+    stack = [m for m in mounts if m.point == point]
+    covered = {m.parent for m in stack if m.parent != m.id}
+    return next((m for m in reversed(stack) if m.id not in covered), None)
 
 
 def mounts_under(mounts: Iterable[Mount], point: str) -> tuple[Mount, ...]:

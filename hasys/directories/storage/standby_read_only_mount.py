@@ -250,7 +250,7 @@ def _find_hasys_mount(path: str, include_writable: bool = False, below_scratch: 
     if top is not None and _is_scratch_layer(top):
         if not below_scratch:
             return top
-        top = mount_table.mount_at([m for m in table if m is not top], path)
+        top = next((m for m in table if m.id == top.parent and m.point == path), None)
     if top is None or _covers_view(top):
         return top
     by_id = {m.id: m for m in table}

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -81,3 +83,28 @@ def test_worker_that_restarts_under_a_layer_writes_to_the_replica(tmp_path: Path
             changed = end_upgrade(n2)
         assert changed == {"junk"}
         env.assert_identical()
+
+
+_LAYER_ON_SHARED_MOUNT = """
+import os, subprocess, sys
+from pathlib import Path
+from hasys.directories.storage import standby_read_only_mount as view
+from hasys.directories.storage.scratch_layers import OfferedDirectory, ScratchLayers
+from hasys.util.package_holds import PackageHolds
+run_dir, path, hidden = Path(sys.argv[1]), f"{sys.argv[1]}/data", sys.argv[2] == "hidden"
+subprocess.run(["mount", "--make-rshared", "/"], check=True)
+os.mkdir(path)
+view.mount_view(path, hidden)
+PackageHolds(run_dir).add([os.getpid()])
+ScratchLayers(run_dir).offer("web", [OfferedDirectory("web", "data", path, hidden)])
+print(view.has_scratch_layer(path), view.is_view_intact(path, hidden))
+ScratchLayers(run_dir).detach()
+print(view.has_scratch_layer(path), view.is_view_intact(path, hidden))
+"""
+
+
+@pytest.mark.parametrize("standby", ["read-only", "hidden"])
+def test_view_stays_intact_under_a_layer_on_a_machine_with_shared_mounts(tmp_path: Path, standby: str) -> None:
+    """systemd shares all mounts. The kernel then repeats the layer underneath the view."""
+    command = ["unshare", "--mount", sys.executable, "-c", _LAYER_ON_SHARED_MOUNT, tmp_path, standby]
+    assert subprocess.check_output(command, text=True).splitlines() == ["True True", "False True"]
