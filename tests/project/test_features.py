@@ -31,6 +31,7 @@ IDS = [
     "K2",
     "K3",
     "K6",
+    "K7",
     "K9",
 ]
 FEATURES = feature_rows()

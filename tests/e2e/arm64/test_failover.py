@@ -29,6 +29,7 @@ from tests import ROOT
 from tests.e2e.arm64 import guests
 from tests.e2e.vm.guests import HOST, NET, NODES, VIP, restore_netns
 from tests.e2e.vm.vmlab.qemu import Guest
+from tests.proofs import proves
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 
@@ -187,6 +188,7 @@ def _append(connection: socket.socket, numbers: Iterator[int], acknowledged: lis
     return earlier
 
 
+@proves("K6")
 def test_power_loss_loses_no_acknowledged_write(nodes: Mapping[str, Guest], tmp_path: Path) -> None:
     def hasys(*args: str) -> str:
         command = [*PATIENT_HASYS, "--context", str(tmp_path / "cluster/client/client.yaml"), *args]

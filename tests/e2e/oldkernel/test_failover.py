@@ -10,6 +10,7 @@ from hasys.lab.shell import run
 from tests.e2e.oldkernel.cluster import OldCluster
 from tests.e2e.oldkernel.guests import TIMEOUT
 from tests.e2e.vm.guests import NODES, VIP, missing_prerequisite
+from tests.proofs import proves
 
 pytestmark = [
     pytest.mark.long,
@@ -65,6 +66,7 @@ def test_silent_partition(cluster: OldCluster, active: str) -> None:
     cluster.wait_fenced(active)
 
 
+@proves("K6")
 def test_all_processes_frozen_and_thawed(cluster: OldCluster, active: str) -> None:
     cluster.sh(active, f"echo {ALL_PROCESSES} >/run/frozen; kill -STOP $(cat /run/frozen); true")
     try:
@@ -95,6 +97,7 @@ def test_killed_agent(cluster: OldCluster, active: str) -> None:
         cluster.sh(active, f"systemctl start --no-block {unit}")
 
 
+@proves("K6")
 def test_power_loss(cluster: OldCluster, active: str) -> None:
     cluster.guests[active].power_cut()
     try:

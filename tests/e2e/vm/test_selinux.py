@@ -22,6 +22,7 @@ from hasys.modules.test_spec import parse_tests
 from tests.e2e.vm.confined_guests import ConfinedLab, ConfinedMachine, build_disk
 from tests.e2e.vm.guests import NODES, READY_TIMEOUT, missing_prerequisite
 from tests.e2e.vm.servers import GuestCluster
+from tests.proofs import proves
 from tests.support.lab.environment import VIP
 
 pytestmark = [
@@ -160,6 +161,7 @@ def doctor(guest: ConfinedMachine, prefix: str) -> list[tuple[str, str]]:
     return [(finding["state"], finding["found"]) for finding in findings if finding["check"].startswith(prefix)]
 
 
+@proves("K6")
 def test_confined_mariadb_fails_over_without_a_denial_or_a_lost_row() -> None:
     module = builtin_modules()["mariadb"]
     with running_cluster("selinux", "true") as (cluster, guests):
@@ -196,6 +198,7 @@ def test_confined_mariadb_fails_over_without_a_denial_or_a_lost_row() -> None:
         assert denied.union(denials(guests["n2"])) == set()
 
 
+@proves("K6")
 def test_confined_postgresql_fails_over_without_a_denial_or_a_lost_row() -> None:
     with running_cluster("selinux", "systemctl start postgresql@15-main") as (cluster, guests):
         cluster.apply(guests["n1"].sh(f"hasys new postgresql --address {VIP}/24 --out db.yaml >/dev/null; cat db.yaml"))

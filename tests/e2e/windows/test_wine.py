@@ -22,6 +22,7 @@ import pytest
 from hasys.lab.cluster import address_manifest, group_manifest, hasys_command, is_ready, runs
 from hasys.lab.shell import LabError, in_netns, until
 from tests.e2e.windows.wine import WindowsMachine
+from tests.proofs import proves
 from tests.support.lab.environment import GROUP, VIP, lab_or_skip
 from tests.support.lab.instrumented import Lab
 from tests.support.lab.joining import JOIN_COMMAND_PATTERN, hasys
@@ -96,12 +97,14 @@ def test_join_installs_the_service_and_prints_the_firewall_commands(site: Site) 
     assert not (site.witness_dir / "node.key").stat().st_mode & 0o007  # Wine maps the ACL to a mode.
 
 
+@proves("K7")
 def test_status_apply_and_switchover(site: Site) -> None:
     site.pc.hasys("apply", "-f", r"C:\web.yaml", "--wait")
     site.pc.hasys("switchover", GROUP, "--to", "n2")
     assert runs(json.loads(site.pc.hasys("status", "-o", "json")), GROUP, "n2")
 
 
+@proves("K7")
 def test_failover_needs_the_log_that_the_killed_witness_has_stored(site: Site) -> None:
     """Only the witness has the newest write when the Active dies, so it must become the leader."""
     site.hasys("apply", "-f", "-", "--wait", feed=MANIFEST)
@@ -130,6 +133,7 @@ def _processes(site: Site, word: str, *, host: bool) -> list[int]:
     return [pid for pid in pids if (b"service_host" in Path(f"/proc/{pid}/cmdline").read_bytes()) == host]
 
 
+@proves("K7")
 def test_manager_logs_in_and_shows_the_cluster(site: Site) -> None:
     site.pc.hasys("manager", "install", "--start")
     log = site.pc.drive / "ProgramData/hasys-manager/service.log"
