@@ -16,7 +16,7 @@ PARTS = {
         " or match_plain or shared_mapping",
     ),
     "takeover": ("test_old_kernels.py", "survives and 5.10"),
-    "faults": ("test_disks.py test_views.py", "power_loss or made_writable"),
+    "faults": ("test_disks.py test_views.py", "power_loss or hides_and_shows"),
     "data": ("test_fidelity.py test_scratch_layers.py", "setuid or never_reach"),
 }
 """A representative part of the tests, as files and a ``-k`` expression. Emulation is too slow for the timed ones."""
