@@ -58,7 +58,7 @@ metadata: {{name: server, group: journal}}
 spec:
   after: [data]
   run:
-    command: [/usr/lib/hasys/bin/python, -IS, journal_server.py, /state/shared/journal, "{PORT}"]
+    command: [/usr/lib/hasys-python/bin/python3.11, -IS, journal_server.py, /state/shared/journal, "{PORT}"]
     workingDirectory: /harness/tests/e2e/arm64
 ---
 apiVersion: hasys/v1
