@@ -8,6 +8,7 @@ of the tutorial and the guides belongs to a test.
 from __future__ import annotations
 
 import os
+import platform
 import subprocess
 from collections.abc import Generator, Iterator
 from pathlib import Path
@@ -19,6 +20,7 @@ from tests.e2e.manual.images import Images
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
 from tests.support.lab.environment import lab_or_skip
+from tools.packages.deb import ARCHITECTURES
 
 TIMEOUT_SECONDS = 1200
 
@@ -48,7 +50,9 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, o
 def images(tmp_path_factory: pytest.TempPathFactory) -> Images:
     """Return images with the newest .deb in dist/. ``HASYS_CHECKOUT=1`` replaces its code with this checkout's."""
     directory = Path(os.environ.get("HASYS_PACKAGES", ROOT / "dist"))
-    packages = sorted(directory.glob("hasys_*.deb"), key=lambda path: path.stat().st_mtime)
+    packages = sorted(
+        directory.glob(f"hasys_*_{ARCHITECTURES[platform.machine()]}.deb"), key=lambda path: path.stat().st_mtime
+    )
     if not packages:
         pytest.skip(f"no package in {directory}: make packages")
     return Images(packages[-1], tmp_path_factory.mktemp("checkout") if os.environ.get("HASYS_CHECKOUT") else None)
