@@ -83,5 +83,5 @@ def test_dnf_upgrades_a_package_with_replicated_configuration(play: RedHatPlay) 
     assert standby.run("cat", "/etc/httpd/conf.d/site.conf") == "# 2\n"
     print(play.cluster.hasys("diff", "website", timeout=PROGRESS))
     for machine in machines:  # A drill sees the overlays that a lab machine consists of only if they are permanent.
-        machine.run("sh", "-c", "grep '^overlay /' /proc/mounts >/etc/fstab")
+        machine.run("sh", "-c", "grep -E '^overlay /(etc|usr|var/.*) ' /proc/mounts >/etc/fstab")
     print(play.cluster.hasys("drill", "website", timeout=PROGRESS))
