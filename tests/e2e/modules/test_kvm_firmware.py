@@ -68,8 +68,18 @@ def test_firmware_state_survives_switchover_and_power_loss() -> None:
         print(f"the guest paused for {guest.move('switchover', 'kvm'):.1f} s", flush=True)
         assert guest.identity() == before
         assert guest.events("MigrationFailed"), "a guest with a TPM must move by save and restore"
-        for fault in ("", "power"):
-            assert not fault or not guest.strike(fault).lost
+
+        def check_state_on_active() -> None:
             active = guest.cluster.machine(guest.active)
             active.run("grep", "-qaP", r"B\x00o\x00o\x00t\x00|M\x00T\x00C\x00", MOVED_NVRAM)
             assert active.run("python3", "-c", CERTIFICATE) == certificate
+
+        check_state_on_active()
+        guest.whole()
+        lab.power_off(guest.active)  # It stays off, because its bridge does not survive a reboot.
+        guest.cluster.wait_running("kvm", first.name, PROGRESS)
+        guest.active = first.name
+        guest.served()
+        acknowledged = set(guest.acknowledged())
+        assert acknowledged <= guest.there()
+        check_state_on_active()
