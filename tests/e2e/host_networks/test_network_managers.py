@@ -89,7 +89,8 @@ def test_systemd_networkd(servers: Servers) -> None:
     start_dhcp_server(servers)
     for name in NODES:
         configure(name, *static(name))
-        servers[name].run(f"{RELEASE_INTERFACE}; systemctl enable --now systemd-networkd")
+        # systemd-networkd waits for the link-local address, so that one stays.
+        servers[name].run(f"{RELEASE_INTERFACE} scope global; systemctl enable --now systemd-networkd")
         servers[name].run("/lib/systemd/systemd-networkd-wait-online --ipv4 --interface eth0:routable")
     servers.create_cluster()
     web = WebService(servers)
