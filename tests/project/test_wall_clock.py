@@ -47,6 +47,7 @@ ALLOWED_READERS = {
     "reconciler/drill_scheduler.py": "the scheduled times of drills",
     "directories/storage/local_replica.py": "the time of the last comparison; a clock jump only shifts the next one",
     "monitors/host_metrics.py": "display of a machine's clock",
+    "node/doctor/audit_log.py": "the age of a record, which the audit log stamps with the wall clock",
     "node/doctor/confined_services.py": "the age of a denial, which the audit log stamps with the wall clock",
     "node/doctor/connectivity.py": "an initial sequence number that exceeds those of earlier runs",
     "node/join_server.py": "the time that a joining machine compares with its own, and log timestamps",

@@ -21,6 +21,7 @@ from hasys.cli.lazy_group import PartlyLazyGroup
 from hasys.cli.main import COMMANDS
 from hasys.cli.platform_support import LINUX_COMMANDS, POSIX_MODULES, WINDOWS_MODULES
 from tests import ROOT
+from tests.proofs import proves
 
 PROGRAMS = (
     "hasys.api.client",
@@ -130,6 +131,7 @@ def test_everything_that_runs_on_windows_can_be_imported_there() -> None:
     assert not {chain: names for module, chain in modules if (names := _uses_of(module).on_import)}
 
 
+@proves("K7")
 def test_sdk_witness_manager_and_main_commands_call_nothing_that_windows_lacks() -> None:
     modules = [entry for entry in _import_chains(PROGRAMS) if not entry[0].startswith(tuple(LINUX_FUNCTIONS))]
     assert not {chain: names for module, chain in modules if (names := _uses_of(module).in_functions)}
