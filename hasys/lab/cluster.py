@@ -19,6 +19,8 @@ from hasys.lab.lab import Lab
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, run, until
 
+_MAX_ELECTIONS = 20
+"""If every election is an even chance, a member loses all of these about once in a million times."""
 READY = 30.0
 """The seconds within which a cluster must become ready. This is far more than needed, so only a fault exceeds it."""
 
@@ -120,14 +122,28 @@ class Cluster:
         return all(m["state"] in ("Leader", "Follower") for m in members if m["role"] != "Observer")
 
     def make_leader(self, wanted: str, group: str, *, freeze: bool = False) -> None:
-        """Depose leaders until ``wanted`` leads, and let the cluster settle after each election."""
-        for _ in range(8):
+        """Depose leaders until ``wanted`` leads, and let the cluster settle after each election.
+
+        With etcd, pass ``freeze`` to suspend all other stores, which leaves ``wanted`` as the only candidate. A Raft
+        election needs their votes, so its winner is random.
+        """
+        for _ in range(_MAX_ELECTIONS):
             leader = self.wait(lambda s: s["cluster"]["leader"], 10, "a leader")["cluster"]["leader"]
             if leader == wanted:
                 return
-            self.depose(leader, 10, freeze=freeze)
+            if freeze:
+                self._elect_alone(wanted)
+            else:
+                self.depose(leader, 10, freeze=False)
             self.wait_settled(group)
         raise LabError(f"{wanted} never became the leader")
+
+    def _elect_alone(self, wanted: str) -> None:
+        pids = [pid for name in self.members if name != wanted for pid in self.machine(name).freeze("store")]
+        try:
+            self.wait(lambda s: s["cluster"]["leader"] == wanted, 20, f"{wanted} to lead")
+        finally:
+            Machine.thaw(pids)
 
     def depose(self, leader: str, timeout: float, *, freeze: bool) -> None:
         """Kill the leader's store and wait until another member leads.
