@@ -12,7 +12,7 @@ NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET = (
 )  # fmt: skip
 """The ``CLONE_*`` flags from linux/sched.h."""
 READONLY, NOSUID, NODEV, NOEXEC, REMOUNT, BIND = 1, 2, 4, 8, 32, 4096
-_REC, _SLAVE = 0x4000, 0x80000
+_REC, _PRIVATE, _SLAVE = 0x4000, 0x40000, 0x80000
 _DETACH, _NOFOLLOW = 2, 8
 _PR_SET_PDEATHSIG = 1
 _PIVOT_ROOT_NUMBERS = {"x86_64": 155, "aarch64": 41, "riscv64": 41, "ppc64le": 203, "s390x": 217}
@@ -28,6 +28,12 @@ def unshare_mounts() -> None:
     """Give this process its own mount table. The host's unmounts propagate to it, so it keeps no disk busy."""
     unshare(NEWNS)
     mount("none", "/", "", _REC | _SLAVE)
+
+
+def isolate_mounts() -> None:
+    """Give this process its own mount table, which no later mount or unmount of the host changes."""
+    unshare(NEWNS)
+    mount("none", "/", "", _REC | _PRIVATE)
 
 
 def mount(source: str, mount_point: str, type: str, flags: int = 0, options: str = "") -> None:

@@ -40,7 +40,7 @@ def restrict_to_directories(directories: Iterable[str], staging: str) -> None:
 
     Raises ``OSError``.
     """
-    namespaces.unshare_mounts()
+    namespaces.isolate_mounts()  # A group that starts meanwhile would otherwise cover the directories again.
     namespaces.mount("drill", staging, "tmpfs", NOSUID | NODEV, "size=1m,mode=755")
     for path in directories:
         standby_read_only_mount.unmount_in_namespace(path)
