@@ -24,4 +24,4 @@ def check_audit_log() -> Iterator[Finding]:
     if any(int(second) >= time.time() - _RECENT_SECONDS for second in _RENEWAL.findall(log)):
         rule = f"-a always,exclude -F msgtype=NETFILTER_CFG -F exe={os.path.realpath(sys.executable)}"
         detail = msg("audit_log.flooded", "every lease renewal is logged, so older records are soon rotated away")
-        yield Finding(WARN, "audit log", detail, f"echo '{rule}' >{RULES_FILE} && augenrules --load")
+        yield Finding(WARN, "audit log", detail, f"echo '{rule}' >>{RULES_FILE} && augenrules --load")

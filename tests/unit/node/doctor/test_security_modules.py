@@ -115,4 +115,6 @@ def test_audit_log_is_reported_only_while_it_receives_lease_renewals(
         f"type=NETFILTER_CFG msg=audit({time.time() - age:.3f}:226): table={table}:131 family=5 entries=3 "
         'op=nft_register_setelem pid=949 subj=unconfined comm="python"\n'
     )
-    assert ["augenrules" in finding.fix for finding in audit_log.check_audit_log()] == [True] * is_reported
+    assert [f">>{audit_log.RULES_FILE} " in finding.fix for finding in audit_log.check_audit_log()] == [
+        True
+    ] * is_reported
