@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+MIGRATION_LEVEL = 26
+"""The cluster supports OCF agents, placement rules, fencing levels and the adoption of a running service."""
 FAILOVER_OPTIONS = 25
 """The cluster supports the options for shorter outages and faster directories that levels.md lists."""
 ADMIN_CEILING = 24
@@ -68,7 +70,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = FAILOVER_OPTIONS
+HIGHEST_FEATURE_LEVEL = MIGRATION_LEVEL
 """The highest level of a feature or an operation type in this module."""
 
 
