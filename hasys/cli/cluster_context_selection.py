@@ -23,6 +23,10 @@ CommandFunction = TypeVar("CommandFunction", bound=Callable[..., Any])
 """The function of a click command, which an option decorator returns with its type unchanged."""
 
 
+class NoClusterConfigured(ConfigRefused):
+    """The user selected no cluster, and this machine has the settings of none."""
+
+
 def store_context_option(ctx: click.Context, parameter: click.Parameter, value: str | None) -> None:
     """Store the value of ``--context``. This is a click callback, and the last occurrence of the option wins."""
     if value:
@@ -69,7 +73,7 @@ def require_context_path() -> Path:
                 )
             )
         if not suggestion:
-            raise ConfigRefused(
+            raise NoClusterConfigured(
                 msg(
                     "context.no_cluster",
                     "{path}: no such file; this machine is not in a cluster. Create one with 'hasys init', "

@@ -12,16 +12,17 @@ import click
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref, copy_object, metadata, ref_of
 from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
+from hasys.api.schema.offline_validation import check_offline
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
-from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.cluster_context_selection import NoClusterConfigured, context_option
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import warn
-from hasys.model.coded_messages import join_texts, msg
-from hasys.model.errors import NotFound, Refused
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.errors import NotFound, Refused, Unreached
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests, delete_objects, fetch_stored_objects
 from hasys.workflows.conditional_apply import apply_if_unchanged
@@ -36,6 +37,10 @@ from hasys.workflows.wait import wait_until_running
 @click.option(
     "--dry-run", is_flag=True, help="Validate the input and show what would change, without changing anything."
 )
+@click.option(
+    "--offline", is_flag=True,
+    help="Only validate the input, without contacting a cluster. --dry-run does this if no cluster is configured.",
+)  # fmt: skip
 @click.option(
     "--prune",
     is_flag=True,
@@ -54,8 +59,8 @@ from hasys.workflows.wait import wait_until_running
 @output_option("text", "json")
 @context_option
 def apply(
-    files: Sequence[str], names: Sequence[str], dry_run: bool, prune: bool, base: str | None, check_programs: bool,
-    wait: bool, timeout: float, output: str,
+    files: Sequence[str], names: Sequence[str], dry_run: bool, offline: bool, prune: bool, base: str | None,
+    check_programs: bool, wait: bool, timeout: float, output: str,
 ) -> None:  # fmt: skip
     """Create or update objects from manifests.
 
@@ -68,16 +73,49 @@ def apply(
     """
     if not (files or names):
         raise click.UsageError(msg("cli_apply.no_input", "no manifest given; use -f FILE, or -f - for standard input"))
+    if offline and (base or check_programs):
+        raise click.UsageError(
+            msg("cli_apply.offline_conflict", "--base and --check-programs need a cluster; omit them or --offline")
+        )
     manifests = load(read_manifest_files([*names, *files]))
+    if offline:
+        _validate_offline(manifests, output)
+        return
     original = None if base is None else load(read_manifest_files([base])).objects if os.path.getsize(base) else []
     request = ApplyRequest(manifests, dry_run=dry_run, prune=prune, wait=wait, timeout=timeout, base=original)
     if check_programs and (
         missing := run_with_client(lambda cluster: find_missing_programs(cluster, manifests.objects, original or ()))
     ):
         raise Refused(join_texts("\n", missing))
-    run_with_client(
-        lambda cluster: (request.run_with_json_output if output == "json" else request.run_with_text_output)(cluster)
-    )
+    try:
+        run_with_client(request.run_with_json_output if output == "json" else request.run_with_text_output)
+    except NoClusterConfigured:
+        if not dry_run or base:
+            raise
+        _validate_offline(manifests, output)
+    except Unreached as error:
+        if not dry_run:
+            raise
+        hint = msg("cli_apply.offline_hint", "to validate the input without the cluster, use --offline")
+        raise Unreached(concat(error, "; ", hint)) from None
+
+
+def _validate_offline(manifests: Manifests, output: str) -> None:
+    """Run the checks that need no cluster, and print the others. Raise ``Refused`` with all faults."""
+    report = check_offline(manifests.objects)
+    if report.faults:
+        raise Refused(join_texts("\n", map(manifests.format_fault, report.faults)))
+    warnings = find_warnings(manifests.objects)
+    if output == "json":
+        objects = [_change_json(ref_of(obj), "valid", None, obj) for obj in manifests.objects]
+        print_json({"objects": objects, "warnings": warnings, "offline": True, "unchecked": report.unchecked})
+        return
+    for obj in manifests.objects:
+        click.echo(f"{ref_of(obj)} valid (offline)")
+    for line in warnings:
+        warn(line)
+    for line in report.unchecked:
+        warn(msg("cli_apply.unchecked", "not checked without a cluster: {check}", check=line))
 
 
 @click.command(cls=KubectlFlagsCommand)
