@@ -1,4 +1,4 @@
-# The remaining kinds of step: a command with an undo command, a systemd service, and a delay.
+# The remaining kinds of step: a command with an undo command, a delay, a systemd service, and an OCF resource.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: steps}
@@ -27,3 +27,11 @@ apiVersion: hasys/v1
 kind: SystemdUnit
 metadata: {name: web-server, group: steps}
 spec: {unit: nginx.service, after: [settle, open-firewall], startTimeout: 30s, stopTimeout: 20s}
+---
+apiVersion: hasys/v1
+kind: OcfResource
+metadata: {name: cache, group: steps}
+spec:                                          # An OCF resource agent starts, monitors and stops the service.
+  agent: ocf:heartbeat:redis
+  parameters: {config: /etc/redis/redis.conf}
+  after: [steps-ip]

@@ -45,6 +45,7 @@ _IMPLEMENTATION_PATHS = (
     "hasys.resources.dns_name.kind_registration:DNS_NAME",
     "hasys.resources.load_balancer.kind_registration:LOAD_BALANCER",
     "hasys.resources.netbios_name.driver:NETBIOS_NAME",
+    "hasys.resources.ocf.kind_registration:OCF_RESOURCE",
     "hasys.resources.pooler.kind_registration:POOLER",
     "hasys.resources.postgresql.kind_registration:POSTGRESQL",
     "hasys.resources.replicated_directory.kind_registration:REPLICATED_DIRECTORY",

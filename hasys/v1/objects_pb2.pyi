@@ -165,6 +165,7 @@ class Object(_message.Message):
     DNS_NAME_FIELD_NUMBER: _builtins.int
     POOLER_FIELD_NUMBER: _builtins.int
     NETBIOS_NAME_FIELD_NUMBER: _builtins.int
+    OCF_RESOURCE_FIELD_NUMBER: _builtins.int
     MONITOR_FIELD_NUMBER: _builtins.int
     FENCING_FIELD_NUMBER: _builtins.int
     ACCESS_FIELD_NUMBER: _builtins.int
@@ -212,6 +213,8 @@ class Object(_message.Message):
     @_builtins.property
     def netbios_name(self) -> Global___NetbiosName: ...
     @_builtins.property
+    def ocf_resource(self) -> Global___OcfResource: ...
+    @_builtins.property
     def monitor(self) -> Global___Monitor: ...
     @_builtins.property
     def fencing(self) -> Global___Fencing: ...
@@ -243,16 +246,17 @@ class Object(_message.Message):
         dns_name: Global___DnsName | None = ...,
         pooler: Global___Pooler | None = ...,
         netbios_name: Global___NetbiosName | None = ...,
+        ocf_resource: Global___OcfResource | None = ...,
         monitor: Global___Monitor | None = ...,
         fencing: Global___Fencing | None = ...,
         access: Global___Access | None = ...,
         manager: Global___Manager | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "ocf_resource", b"ocf_resource", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "application", b"application", "cluster", b"cluster", "command", b"command", "config_file", b"config_file", "database", b"database", "delay", b"delay", "dns_name", b"dns_name", "event", b"event", "fencing", b"fencing", "group", b"group", "kind", b"kind", "load_balancer", b"load_balancer", "manager", b"manager", "monitor", b"monitor", "netbios_name", b"netbios_name", "node", b"node", "ocf_resource", b"ocf_resource", "operation", b"operation", "pooler", b"pooler", "postgresql", b"postgresql", "replicated_directory", b"replicated_directory", "replicated_volume", b"replicated_volume", "share", b"share", "shared_disk", b"shared_disk", "systemd_unit", b"systemd_unit", "virtual_ip", b"virtual_ip"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["group", "node", "virtual_ip", "application", "delay", "operation", "event", "cluster", "shared_disk", "database", "command", "systemd_unit", "replicated_volume", "postgresql", "replicated_directory", "config_file", "share", "load_balancer", "dns_name", "pooler", "netbios_name", "monitor", "fencing", "access", "manager"]  # noqa: Y015
+    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["group", "node", "virtual_ip", "application", "delay", "operation", "event", "cluster", "shared_disk", "database", "command", "systemd_unit", "replicated_volume", "postgresql", "replicated_directory", "config_file", "share", "load_balancer", "dns_name", "pooler", "netbios_name", "ocf_resource", "monitor", "fencing", "access", "manager"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_kind) -> _WhichOneofReturnType_kind | None: ...
 
@@ -4286,6 +4290,172 @@ class NetbiosNameSpec(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NetbiosNameSpec: _TypeAlias = NetbiosNameSpec  # noqa: Y015
+
+@_typing.final
+class OcfResource(_message.Message):
+    """An OcfResource is a service that an OCF resource agent starts, monitors and stops."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    METADATA_FIELD_NUMBER: _builtins.int
+    SPEC_FIELD_NUMBER: _builtins.int
+    STATUS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def metadata(self) -> Global___Metadata: ...
+    @_builtins.property
+    def spec(self) -> Global___OcfResourceSpec: ...
+    @_builtins.property
+    def status(self) -> Global___ResourceStatus: ...
+    def __init__(
+        self,
+        *,
+        metadata: Global___Metadata | None = ...,
+        spec: Global___OcfResourceSpec | None = ...,
+        status: Global___ResourceStatus | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["metadata", b"metadata", "spec", b"spec", "status", b"status"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OcfResource: _TypeAlias = OcfResource  # noqa: Y015
+
+@_typing.final
+class OcfResourceSpec(_message.Message):
+    """Defines the agent of an OcfResource and its parameters."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ParametersEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    AGENT_FIELD_NUMBER: _builtins.int
+    PARAMETERS_FIELD_NUMBER: _builtins.int
+    SECRET_FILE_FIELD_NUMBER: _builtins.int
+    INSTANCE_FIELD_NUMBER: _builtins.int
+    TIMEOUTS_FIELD_NUMBER: _builtins.int
+    CHECK_INTERVAL_FIELD_NUMBER: _builtins.int
+    CHECK_LEVEL_FIELD_NUMBER: _builtins.int
+    RESTART_FIELD_NUMBER: _builtins.int
+    PROMOTABLE_FIELD_NUMBER: _builtins.int
+    AFTER_FIELD_NUMBER: _builtins.int
+    ON_START_FAILURE_FIELD_NUMBER: _builtins.int
+    agent: _builtins.str
+    """The resource agent, such as ocf:heartbeat:Filesystem."""
+    secret_file: _builtins.str
+    """A file on each node with further parameters as "name=value" lines, accessible only to root."""
+    instance: _builtins.str
+    """The value of OCF_RESOURCE_INSTANCE, after which agents name their state files. If absent, GROUP_NAME."""
+    check_level: _builtins.int
+    """The depth of the monitor action (OCF_CHECK_LEVEL), usually 0, 10 or 20."""
+    promotable: _builtins.bool
+    """An instance runs on every node of the group, and the instance on the Active is promoted."""
+    on_start_failure: Global___OnFailure.ValueType
+    @_builtins.property
+    def parameters(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The parameters of the agent. A change restarts the resource, unless the agent can reload the parameter."""
+
+    @_builtins.property
+    def timeouts(self) -> Global___OcfTimeouts:
+        """The timeouts of the agent's actions."""
+
+    @_builtins.property
+    def check_interval(self) -> _duration_pb2.Duration:
+        """The time between monitor actions. If absent, the interval in the agent's metadata."""
+
+    @_builtins.property
+    def restart(self) -> Global___Restart: ...
+    @_builtins.property
+    def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        agent: _builtins.str = ...,
+        parameters: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        secret_file: _builtins.str = ...,
+        instance: _builtins.str = ...,
+        timeouts: Global___OcfTimeouts | None = ...,
+        check_interval: _duration_pb2.Duration | None = ...,
+        check_level: _builtins.int | None = ...,
+        restart: Global___Restart | None = ...,
+        promotable: _builtins.bool | None = ...,
+        after: _abc.Iterable[_builtins.str] | None = ...,
+        on_start_failure: Global___OnFailure.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_check_level", b"_check_level", "_promotable", b"_promotable", "check_interval", b"check_interval", "check_level", b"check_level", "promotable", b"promotable", "restart", b"restart", "timeouts", b"timeouts"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_check_level", b"_check_level", "_promotable", b"_promotable", "after", b"after", "agent", b"agent", "check_interval", b"check_interval", "check_level", b"check_level", "instance", b"instance", "on_start_failure", b"on_start_failure", "parameters", b"parameters", "promotable", b"promotable", "restart", b"restart", "secret_file", b"secret_file", "timeouts", b"timeouts"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__check_level: _TypeAlias = _typing.Literal["check_level"]  # noqa: Y015
+    _WhichOneofArgType__check_level: _TypeAlias = _typing.Literal["_check_level", b"_check_level"]  # noqa: Y015
+    _WhichOneofReturnType__promotable: _TypeAlias = _typing.Literal["promotable"]  # noqa: Y015
+    _WhichOneofArgType__promotable: _TypeAlias = _typing.Literal["_promotable", b"_promotable"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__check_level) -> _WhichOneofReturnType__check_level | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__promotable) -> _WhichOneofReturnType__promotable | None: ...
+
+Global___OcfResourceSpec: _TypeAlias = OcfResourceSpec  # noqa: Y015
+
+@_typing.final
+class OcfTimeouts(_message.Message):
+    """Defines how long each action of an OCF agent may take. An absent value is taken from the agent's metadata."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    START_FIELD_NUMBER: _builtins.int
+    STOP_FIELD_NUMBER: _builtins.int
+    MONITOR_FIELD_NUMBER: _builtins.int
+    PROMOTE_FIELD_NUMBER: _builtins.int
+    DEMOTE_FIELD_NUMBER: _builtins.int
+    NOTIFY_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def start(self) -> _duration_pb2.Duration: ...
+    @_builtins.property
+    def stop(self) -> _duration_pb2.Duration: ...
+    @_builtins.property
+    def monitor(self) -> _duration_pb2.Duration: ...
+    @_builtins.property
+    def promote(self) -> _duration_pb2.Duration: ...
+    @_builtins.property
+    def demote(self) -> _duration_pb2.Duration: ...
+    @_builtins.property
+    def notify(self) -> _duration_pb2.Duration: ...
+    def __init__(
+        self,
+        *,
+        start: _duration_pb2.Duration | None = ...,
+        stop: _duration_pb2.Duration | None = ...,
+        monitor: _duration_pb2.Duration | None = ...,
+        promote: _duration_pb2.Duration | None = ...,
+        demote: _duration_pb2.Duration | None = ...,
+        notify: _duration_pb2.Duration | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["demote", b"demote", "monitor", b"monitor", "notify", b"notify", "promote", b"promote", "start", b"start", "stop", b"stop"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["demote", b"demote", "monitor", b"monitor", "notify", b"notify", "promote", b"promote", "start", b"start", "stop", b"stop"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OcfTimeouts: _TypeAlias = OcfTimeouts  # noqa: Y015
 
 @_typing.final
 class RealServer(_message.Message):

@@ -85,6 +85,10 @@ class _FormatEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Format.ValueTy
     """A NetBIOS name: at most 15 letters, digits, '-' and '_'."""
     FORMAT_VIRTUAL_MAC: _Format.ValueType  # 81
     """The word auto, or a unicast MAC address: 00:00:5e:00:01:33."""
+    FORMAT_OCF_AGENT: _Format.ValueType  # 130
+    """The name of an OCF resource agent: ocf:heartbeat:Filesystem."""
+    FORMAT_OCF_INSTANCE: _Format.ValueType  # 131
+    """The name of an OCF resource instance: p_fs."""
     FORMAT_PERSON: _Format.ValueType  # 40
     """The name of a user or of a directory service's group: one printable line."""
     FORMAT_SHA256: _Format.ValueType  # 41
@@ -151,6 +155,10 @@ FORMAT_NETBIOS_NAME: Format.ValueType  # 70
 """A NetBIOS name: at most 15 letters, digits, '-' and '_'."""
 FORMAT_VIRTUAL_MAC: Format.ValueType  # 81
 """The word auto, or a unicast MAC address: 00:00:5e:00:01:33."""
+FORMAT_OCF_AGENT: Format.ValueType  # 130
+"""The name of an OCF resource agent: ocf:heartbeat:Filesystem."""
+FORMAT_OCF_INSTANCE: Format.ValueType  # 131
+"""The name of an OCF resource instance: p_fs."""
 FORMAT_PERSON: Format.ValueType  # 40
 """The name of a user or of a directory service's group: one printable line."""
 FORMAT_SHA256: Format.ValueType  # 41

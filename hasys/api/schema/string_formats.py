@@ -479,6 +479,16 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
         r"[\w][\w.-]{0,78}\$?",
         msg("format.share_name", "is not a valid share name: use letters, digits, '.', '_' and '-'"),
     ),
+    rules_pb2.FORMAT_OCF_AGENT: _make_pattern_check(
+        "OCF resource agent, as `ocf:PROVIDER:TYPE`.",
+        r"ocf(:\w[\w.+-]{0,127}){2}",
+        msg("format.ocf_agent", "is not an OCF agent: use ocf:PROVIDER:TYPE, such as ocf:heartbeat:Filesystem"),
+    ),
+    rules_pb2.FORMAT_OCF_INSTANCE: _make_pattern_check(
+        "Name of an OCF resource instance.",
+        r"\w[\w.:-]{0,127}",
+        msg("format.ocf_instance", "is not a valid instance name: use at most 128 letters, digits and _.:-"),
+    ),
     rules_pb2.FORMAT_NETBIOS_NAME: _make_pattern_check(
         "NetBIOS name of at most 15 characters.",
         r"[A-Za-z0-9][\w-]{0,14}",

@@ -126,6 +126,10 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "resources/registry.py",
         "workflows/postgresql_pooler.py",
     ),
+    # The library of the OCF API reads the spec.
+    "OcfResource": (
+        "ocf/",
+    ),
     # 'hasys protect' proposes a command that routes UDP replies.
     "Command": ("cli/commands/protect/proposal.py",),
 }  # fmt: skip

@@ -39,6 +39,7 @@ AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "Share": (set(), ""),
     "DnsName": (set(), "After a fence, the record stays unchanged"),
     "NetbiosName": (set(), "After a fence, the WINS record stays"),
+    "OcfResource": ({CgroupTarget}, "A fence does not run the agent's `stop` action"),
     "LoadBalancer": (set(), "A fence leaves its rules on that node"),
 }
 """For each kind, the fence targets that its driver gives the guard, and what a fence leaves behind on the node.

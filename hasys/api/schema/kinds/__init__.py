@@ -53,6 +53,7 @@ _RESOURCE_MODULES = (
     "dns_name",
     "pooler",
     "netbios_name",
+    "ocf_resource",
 )
 """The modules of this package that describe a kind of resource. Each one defines ``KIND``."""
 
