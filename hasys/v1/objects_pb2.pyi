@@ -350,6 +350,7 @@ class GroupSpec(_message.Message):
     NEEDS_FIELD_NUMBER: _builtins.int
     MODULE_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
+    PLACEMENT_FIELD_NUMBER: _builtins.int
     mode: Global___GroupSpec.Mode.ValueType
     """Mirror: one node runs the group. Farm: all of its nodes run it and share the clients."""
     @_builtins.property
@@ -376,6 +377,10 @@ class GroupSpec(_message.Message):
     def drill(self) -> Global___DrillSchedule:
         """Regularly tests whether the group would start on another node."""
 
+    @_builtins.property
+    def placement(self) -> Global___GroupPlacement:
+        """Keeps the group together with other groups, or apart from them."""
+
     def __init__(
         self,
         *,
@@ -387,14 +392,57 @@ class GroupSpec(_message.Message):
         needs: _abc.Iterable[_builtins.str] | None = ...,
         module: Global___Module | None = ...,
         drill: Global___DrillSchedule | None = ...,
+        placement: Global___GroupPlacement | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover", b"failover", "farm", b"farm", "module", b"module", "network", b"network"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover", b"failover", "farm", b"farm", "module", b"module", "network", b"network", "placement", b"placement"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover", b"failover", "farm", b"farm", "mode", b"mode", "module", b"module", "needs", b"needs", "network", b"network", "nodes", b"nodes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover", b"failover", "farm", b"farm", "mode", b"mode", "module", b"module", "needs", b"needs", "network", b"network", "nodes", b"nodes", "placement", b"placement"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GroupSpec: _TypeAlias = GroupSpec  # noqa: Y015
+
+@_typing.final
+class GroupPlacement(_message.Message):
+    """Defines where a group runs in relation to other groups. The group that has the rule yields to the groups that the
+    rule names. See docs/guides/group-placement.md.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    WITH_GROUP_FIELD_NUMBER: _builtins.int
+    APART_FROM_FIELD_NUMBER: _builtins.int
+    PREFER_WITH_FIELD_NUMBER: _builtins.int
+    PREFER_APART_FROM_FIELD_NUMBER: _builtins.int
+    with_group: _builtins.str
+    """Run only on the node of this group, and move with it."""
+    @_builtins.property
+    def apart_from(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Never run on the same node as one of these groups."""
+
+    @_builtins.property
+    def prefer_with(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """If possible, run on the same node as these groups."""
+
+    @_builtins.property
+    def prefer_apart_from(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """If possible, run on another node than these groups."""
+
+    def __init__(
+        self,
+        *,
+        with_group: _builtins.str = ...,
+        apart_from: _abc.Iterable[_builtins.str] | None = ...,
+        prefer_with: _abc.Iterable[_builtins.str] | None = ...,
+        prefer_apart_from: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["apart_from", b"apart_from", "prefer_apart_from", b"prefer_apart_from", "prefer_with", b"prefer_with", "with_group", b"with_group"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupPlacement: _TypeAlias = GroupPlacement  # noqa: Y015
 
 @_typing.final
 class DrillSchedule(_message.Message):
@@ -5118,8 +5166,9 @@ class FencingSpec(_message.Message):
     TIMEOUT_FIELD_NUMBER: _builtins.int
     NODES_FIELD_NUMBER: _builtins.int
     WAIT_FIELD_NUMBER: _builtins.int
+    LEVELS_FIELD_NUMBER: _builtins.int
     agent: _builtins.str
-    """The name of the agent, such as fence_ipmilan, or an absolute path."""
+    """The name of the agent, such as fence_ipmilan, or an absolute path. Required unless there are levels."""
     secret_file: _builtins.str
     """A file with additional "option=value" lines, accessible only to root, on each node that may run the agent."""
     action: Global___FencingSpec.Action.ValueType
@@ -5144,6 +5193,10 @@ class FencingSpec(_message.Message):
     def wait(self) -> _duration_pb2.Duration:
         """Groups that hold more than addresses start elsewhere only after this time, or once the node is fenced."""
 
+    @_builtins.property
+    def levels(self) -> _containers.RepeatedCompositeFieldContainer[Global___FencingLevel]:
+        """Several ways to fence the node, instead of a single agent. They are tried in order until one succeeds."""
+
     def __init__(
         self,
         *,
@@ -5155,14 +5208,97 @@ class FencingSpec(_message.Message):
         timeout: _duration_pb2.Duration | None = ...,
         nodes: _abc.Iterable[_builtins.str] | None = ...,
         wait: _duration_pb2.Duration | None = ...,
+        levels: _abc.Iterable[Global___FencingLevel] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["delay", b"delay", "timeout", b"timeout", "wait", b"wait"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "agent", b"agent", "delay", b"delay", "nodes", b"nodes", "options", b"options", "secret_file", b"secret_file", "timeout", b"timeout", "wait", b"wait"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "agent", b"agent", "delay", b"delay", "levels", b"levels", "nodes", b"nodes", "options", b"options", "secret_file", b"secret_file", "timeout", b"timeout", "wait", b"wait"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FencingSpec: _TypeAlias = FencingSpec  # noqa: Y015
+
+@_typing.final
+class FencingLevel(_message.Message):
+    """Defines one way to fence a node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DEVICES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def devices(self) -> _containers.RepeatedCompositeFieldContainer[Global___FencingDevice]:
+        """Every device must succeed. All of them are switched off before any is switched on."""
+
+    def __init__(
+        self,
+        *,
+        devices: _abc.Iterable[Global___FencingDevice] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["devices", b"devices"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FencingLevel: _TypeAlias = FencingLevel  # noqa: Y015
+
+@_typing.final
+class FencingDevice(_message.Message):
+    """Defines a device that can switch a node off, such as its BMC or one outlet of a PDU."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class OptionsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    AGENT_FIELD_NUMBER: _builtins.int
+    OPTIONS_FIELD_NUMBER: _builtins.int
+    SECRET_FILE_FIELD_NUMBER: _builtins.int
+    TIMEOUT_FIELD_NUMBER: _builtins.int
+    agent: _builtins.str
+    """The name of the agent, such as fence_apc, or an absolute path."""
+    secret_file: _builtins.str
+    """A file with additional "option=value" lines, accessible only to root, on each node that may run the agent."""
+    @_builtins.property
+    def options(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The options from the agent's manual page, in the form that it reads from standard input."""
+
+    @_builtins.property
+    def timeout(self) -> _duration_pb2.Duration:
+        """The timeout of one run of the agent. The default is the common timeout of all devices."""
+
+    def __init__(
+        self,
+        *,
+        agent: _builtins.str = ...,
+        options: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        secret_file: _builtins.str = ...,
+        timeout: _duration_pb2.Duration | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["timeout", b"timeout"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "options", b"options", "secret_file", b"secret_file", "timeout", b"timeout"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FencingDevice: _TypeAlias = FencingDevice  # noqa: Y015
 
 @_typing.final
 class FencingStatus(_message.Message):

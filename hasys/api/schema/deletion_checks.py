@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema import farm_expansion, group_dependencies
+from hasys.api.schema import farm_expansion, group_dependencies, group_placement
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import KINDS, Ref, unwrap_resource
 from hasys.api.schema.resource_claims import StateReader
@@ -13,7 +13,8 @@ from hasys.v1 import objects_pb2 as pb
 def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
     """Return the validation errors that prevent the deletion of an object.
 
-    A resource that others start after, or a group that others need, cannot be deleted until those references are gone.
+    A resource that others start after, or a group that others need or name in their placement rules, cannot be
+    deleted until those references are gone.
     """
     if farm := farm_expansion.owning_farm(ref, pb.Metadata()):
         return [
@@ -23,8 +24,10 @@ def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
                 msg("validation.generated_by_farm", "is generated from farm {farm}: edit the farm instead", farm=farm),
             )
         ]
+    if ref.kind == "Group":
+        return [*group_dependencies.check_no_dependents(ref, view), *group_placement.check_not_named(ref, view)]
     if not KINDS[ref.kind].grouped:
-        return group_dependencies.check_no_dependents(ref, view) if ref.kind == "Group" else []
+        return []
     dependents = [
         other.name
         for other, obj in sorted(view.members_of(ref.group).items())

@@ -8,7 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from hasys.api.schema import farm_expansion, field_rules, group_dependencies, monitor_validation, user_roles
+from hasys.api.schema import (
+    farm_expansion,
+    fencing_validation,
+    field_rules,
+    group_dependencies,
+    group_placement,
+    monitor_validation,
+    user_roles,
+)
 from hasys.api.schema.cycle_detection import find_cycle
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import (
@@ -116,30 +124,7 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[field_rules.Proble
     elif isinstance(message, pb.Access):
         yield from user_roles.check(message)
     elif isinstance(message, pb.Fencing):
-        for option in message.spec.options:
-            if option == "action":
-                yield (
-                    "spec.options.action",
-                    msg("validation.fence_action_option", "is set by hasys: use spec.action instead"),
-                )
-            elif any(word in option.lower() for word in _SECRET_KEYWORDS):
-                hint = msg(
-                    "validation.use_secret_file",
-                    "add a line {option}=... to spec.secretFile on the nodes",
-                    option=option,
-                )
-                yield (
-                    f"spec.options.{option}",
-                    msg(
-                        "validation.option_is_secret",
-                        "looks like a secret, which every user could read here: {advice}",
-                        advice=hint,
-                    ),
-                )
-
-
-_SECRET_KEYWORDS = ("passw", "secret", "token", "community")
-"""Substrings that mark the name of a fencing option as secret."""
+        yield from fencing_validation.check(message.spec)
 
 
 class _Validator:
@@ -177,6 +162,7 @@ class _Validator:
         self._applied.update(valid)
         for ref, obj in valid:
             yield from self._check_against_state(ref, obj)
+        yield from group_placement.check_rules(self._view, self._applied)
         for kind in RESOURCES.values():
             if kind.check_group is not None:
                 groups = {ref.group for ref, _ in self._state.objects(kind.name)}

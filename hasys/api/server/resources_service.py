@@ -505,6 +505,10 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
             return msg("feature.monitor", "this monitor"), cluster_level.PREFERENCES
         case "Manager" if obj.manager.spec.ceiling == pb.Access.Administrator:
             return msg("feature.admin_ceiling", "the ceiling admin"), cluster_level.ADMIN_CEILING
+        case "Fencing" if obj.fencing.spec.levels:
+            return msg("feature.fencing_levels", "fencing in levels"), cluster_level.MIGRATION_LEVEL
+        case "Group" if obj.group.spec.HasField("placement"):
+            return msg("feature.group_placement", "a placement rule"), cluster_level.MIGRATION_LEVEL
         case "Group" if obj.group.spec.drill.from_backup:
             return msg("feature.backup_drill", "a drill from a backup"), cluster_level.POSTGRESQL_OPERATIONS
         case "Group" if obj.group.spec.HasField("drill"):
