@@ -3484,6 +3484,7 @@ class PostgreSQLSpec(_message.Message):
     REPLICATION_FIELD_NUMBER: _builtins.int
     MAX_LAG_FIELD_NUMBER: _builtins.int
     REMOTE_SYNCHRONOUS_FIELD_NUMBER: _builtins.int
+    PATRONI_CHECKS_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     """A Debian cluster name such as 15/main, or the absolute path of the data directory. It must be the same on every node."""
     first_copy: _builtins.str
@@ -3511,6 +3512,10 @@ class PostgreSQLSpec(_message.Message):
     def max_lag(self) -> _duration_pb2.Duration:
         """With Asynchronous, how far a standby may be behind and still take over. 10s if absent."""
 
+    @_builtins.property
+    def patroni_checks(self) -> Global___PatroniChecks:
+        """Every node answers the HTTP health checks of Patroni, such as /primary and /replica."""
+
     def __init__(
         self,
         *,
@@ -3526,16 +3531,64 @@ class PostgreSQLSpec(_message.Message):
         replication: Global___PostgreSQLSpec.Replication.ValueType = ...,
         max_lag: _duration_pb2.Duration | None = ...,
         remote_synchronous: Global___PostgreSQLSpec.RemoteSynchronous.ValueType | None = ...,
+        patroni_checks: Global___PatroniChecks | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "backup", b"backup", "max_lag", b"max_lag", "remote_synchronous", b"remote_synchronous", "restart", b"restart"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "backup", b"backup", "max_lag", b"max_lag", "patroni_checks", b"patroni_checks", "remote_synchronous", b"remote_synchronous", "restart", b"restart"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "after", b"after", "alone", b"alone", "backup", b"backup", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "max_lag", b"max_lag", "on_start_failure", b"on_start_failure", "remote_synchronous", b"remote_synchronous", "replication", b"replication", "restart", b"restart", "shared_config", b"shared_config"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "after", b"after", "alone", b"alone", "backup", b"backup", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "max_lag", b"max_lag", "on_start_failure", b"on_start_failure", "patroni_checks", b"patroni_checks", "remote_synchronous", b"remote_synchronous", "replication", b"replication", "restart", b"restart", "shared_config", b"shared_config"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__remote_synchronous: _TypeAlias = _typing.Literal["remote_synchronous"]  # noqa: Y015
     _WhichOneofArgType__remote_synchronous: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__remote_synchronous) -> _WhichOneofReturnType__remote_synchronous | None: ...
 
 Global___PostgreSQLSpec: _TypeAlias = PostgreSQLSpec  # noqa: Y015
+
+@_typing.final
+class PatroniChecks(_message.Message):
+    """The HTTP endpoint on which each node of a database answers the health checks that load balancers send to Patroni."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PORT_FIELD_NUMBER: _builtins.int
+    ADDRESSES_FIELD_NUMBER: _builtins.int
+    CERTIFICATE_FILE_FIELD_NUMBER: _builtins.int
+    KEY_FILE_FIELD_NUMBER: _builtins.int
+    CLIENT_CA_FILE_FIELD_NUMBER: _builtins.int
+    NO_LOAD_BALANCE_FIELD_NUMBER: _builtins.int
+    port: _builtins.int
+    certificate_file: _builtins.str
+    """The PEM certificate on every node. If set, the endpoint uses HTTPS."""
+    key_file: _builtins.str
+    """The PEM private key on every node. If absent, `certificateFile` contains it."""
+    client_ca_file: _builtins.str
+    """If set, a client must present a certificate that a CA in this PEM file has signed."""
+    @_builtins.property
+    def addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Each node listens on those of these addresses that it has. If empty, it listens on all of its addresses."""
+
+    @_builtins.property
+    def no_load_balance(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes whose standbys fail /replica and the related checks, so that they receive no clients."""
+
+    def __init__(
+        self,
+        *,
+        port: _builtins.int | None = ...,
+        addresses: _abc.Iterable[_builtins.str] | None = ...,
+        certificate_file: _builtins.str = ...,
+        key_file: _builtins.str = ...,
+        client_ca_file: _builtins.str = ...,
+        no_load_balance: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_port", b"_port", "port", b"port"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_port", b"_port", "addresses", b"addresses", "certificate_file", b"certificate_file", "client_ca_file", b"client_ca_file", "key_file", b"key_file", "no_load_balance", b"no_load_balance", "port", b"port"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__port: _TypeAlias = _typing.Literal["port"]  # noqa: Y015
+    _WhichOneofArgType__port: _TypeAlias = _typing.Literal["_port", b"_port"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__port) -> _WhichOneofReturnType__port | None: ...
+
+Global___PatroniChecks: _TypeAlias = PatroniChecks  # noqa: Y015
 
 @_typing.final
 class PostgreSQLBackup(_message.Message):

@@ -26,9 +26,17 @@ def _check_against_state(ref: Ref, database: pb.PostgreSQL, state: PendingState)
 def _check_spec(database: pb.PostgreSQL) -> Iterator[Problem]:
     yield from check_backup_spec(database.spec)
     yield from check_replication(database.spec)
+    checks = database.spec.patroni_checks
+    if (checks.key_file or checks.client_ca_file) and not checks.certificate_file:
+        yield (
+            "spec.patroniChecks.certificateFile",
+            msg("validation.patroni_checks_certificate", "is required with keyFile and clientCaFile"),
+        )
 
 
 def _required_cluster_level(database: pb.PostgreSQL) -> tuple[str, int] | None:
+    if database.spec.HasField("patroni_checks"):
+        return msg("feature.patroni_checks", "the health checks of Patroni"), cluster_level.MIGRATION_LEVEL
     if database.spec.shared_config:
         feature = msg("feature.postgresql_shared_config", "a shared PostgreSQL configuration")
         return feature, cluster_level.POSTGRESQL_OPERATIONS
