@@ -32,4 +32,6 @@ def validation_errors(result: ImportResult) -> list[str]:
     objects = load([("made", result.render_manifest("x"))]).objects
     for obj in objects:
         fill_defaults(obj)
+        if obj.HasField("virtual_ip") and not obj.virtual_ip.spec.HasField("interface"):
+            obj.virtual_ip.spec.interface.name = "eth0"  # The server chooses one from the nodes' reports.
     return [f"{fault.ref} {fault.field}: {fault.message}" for fault in check_objects(objects, log.machine)]

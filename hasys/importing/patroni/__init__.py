@@ -1,0 +1,366 @@
+"""Import the configuration of Patroni: patroni.yml, and the dynamic configuration from ``patronictl show-config``.
+
+A Patroni cluster becomes a group with a PostgreSQL resource that uses the existing data directories. The replication
+mode is always written out, because Patroni is asynchronous by default and hasys is synchronous.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from hasys.api.schema import string_formats
+from hasys.importing.patroni.settings import Settings
+from hasys.importing.patroni.untranslated import DYNAMIC_KEYS, report, report_remaining
+from hasys.importing.result import ImportResult, parse_nodes, to_dns_label
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.model.unsafe_postgresql_settings import find_warnings
+
+OLDEST_VERSION = 13
+_LOCAL_KEYS = ("scope", "name", "restapi", "bootstrap", "tags")
+_TRUE, _FALSE = ("on", "true", "yes", "1"), ("off", "false", "no", "0", "")
+_DEBIAN_CONFIG_DIR = re.compile(r"/etc/postgresql/(\d+(?:\.\d)?/[^/]+)")
+_VERSION_IN_PATH = re.compile(r"/(?:postgresql/|pgsql[-/])(\d{1,2})(?:\.\d)?(?:/|$)")
+_SECRET_ARGUMENT = re.compile(r"pass|pwd|secret|token|key|credential|auth|://[^/\s]*@", re.IGNORECASE)
+_MAX_STOP_SECONDS = 3600
+
+
+def translate(
+    text: str,
+    nodes: Sequence[str],
+    *,
+    dynamic: str | None = None,
+    group: str = "",
+    data_dir: str = "",
+    address: str = "",
+    leader: str = "",
+    primary_role: str = "primary",
+    tags: Mapping[str, Mapping[str, object]] | None = None,
+) -> ImportResult:
+    """Translate a patroni.yml, or a dynamic configuration alone. Raise ``Refused`` if hasys cannot run the cluster.
+
+    ``nodes`` are arguments such as ``n1`` or ``n1=100``. The file belongs to the node with its ``name``, or else to the
+    first. ``dynamic`` is YAML or JSON, and replaces ``bootstrap.dcs``. ``tags`` has the tags of the other nodes.
+    ``leader`` is the node whose data is used. ``primary_role`` is passed to callbacks, and is ``master`` before
+    Patroni 4.
+    """
+    result = ImportResult()
+    local, shared = _read_configuration(result, text, dynamic)
+    _refuse_unsupported(local, shared)
+    scope = local.text("scope")
+    group = group or (to_dns_label(scope, "db") if "$" not in scope else "db")
+    local.pop("scope")
+    group_spec = {"nodes": _translate_nodes(result, local, nodes, tags), **_translate_stop_timeout(result, shared)}
+    result.add_object("Group", group, group_spec)
+    spec: dict[str, Any] = {"cluster": _translate_directories(result, local, data_dir)}
+    if leader:
+        spec["firstCopy"] = leader
+    else:
+        result.record_behavior_difference(
+            msg(
+                "import_patroni.leader_required",
+                "several nodes have data, so spec.firstCopy must name Patroni's last leader; set it with --leader",
+            )
+        )
+    spec |= _translate_replication(result, local, shared)
+    scripts = _Scripts(result, local, shared, group)
+    if pre_promote := scripts.add_pre_promote():
+        spec["after"] = [pre_promote]
+    database = result.add_object("PostgreSQL", f"{group[:56]}-server", spec, group)
+    if address:
+        result.add_object("VirtualIP", f"{group[:56]}-ip", {"address": address, "after": [database]}, group)
+    scripts.add_callbacks(database, scope or group, primary_role)
+    result.record_behavior_difference(
+        msg(
+            "import_patroni.faster_failover",
+            "hasys detects a lost node in about a second with the default profile, and Patroni after its ttl",
+        )
+    )
+    result.record_behavior_difference(
+        msg(
+            "import_patroni.required_settings",
+            "hasys overrides a few parameters, such as ssl and fsync; see 'hasys docs postgresql-settings'",
+        )
+    )
+    report_remaining(result, local)
+    report_remaining(result, shared)
+    return result
+
+
+def is_configuration(text: str) -> bool:
+    """Return whether the text looks like a patroni.yml or a dynamic configuration, even if it is not valid YAML."""
+    keys = set(re.findall(r"""^[ {]*["']?(\w+)["']? *:""", text, re.MULTILINE)) | set(re.findall(r'"(\w+)":', text))
+    markers = {"scope", "restapi", "bootstrap", "postgresql", "data_dir", *DYNAMIC_KEYS}
+    return len(keys & markers) >= 2 and not keys & {"apiVersion", "services"}
+
+
+def _read_configuration(result: ImportResult, text: str, dynamic: str | None) -> tuple[Settings, Settings]:
+    """Return the local and the dynamic configuration."""
+    local = Settings.parse(text)
+    if not any(local.has(key) for key in (*_LOCAL_KEYS, "postgresql", *DYNAMIC_KEYS)):
+        raise Refused(msg("import_patroni.not_a_mapping", "the file has no settings of Patroni"))
+    is_local = any(local.has(key) for key in _LOCAL_KEYS) or local.has("postgresql", "data_dir")
+    if not is_local and dynamic is None:
+        return Settings({}), local
+    for key in DYNAMIC_KEYS:
+        reason = msg("import_patroni.only_dynamic", "Patroni ignores this setting outside the dynamic configuration")
+        report(result, local, (key,), reason)
+    if dynamic is not None:
+        reason = msg("import_patroni.replaced_by_dynamic", "replaced by the dynamic configuration")
+        report(result, local, ("bootstrap", "dcs"), reason)
+        return local, Settings.parse(dynamic, source="(show-config) ")
+    result.record_behavior_difference(
+        msg(
+            "import_patroni.dynamic_missing",
+            "the replication mode is taken from bootstrap.dcs, which is outdated after 'patronictl edit-config'; pass "
+            "the output of 'patronictl show-config' with --dynamic",
+        )
+    )
+    return local, local.pop_section("bootstrap", "dcs")
+
+
+def _refuse_unsupported(local: Settings, shared: Settings) -> None:
+    if local.has("citus"):
+        raise Refused(msg("import_patroni.citus", "this is a Citus cluster, whose workers hasys cannot register"))
+    if any(shared.text("standby_cluster", key) for key in ("host", "port", "restore_command")):
+        raise Refused(
+            msg(
+                "import_patroni.standby_cluster",
+                "this is a standby cluster, which hasys would promote; import the primary cluster, and add these "
+                "servers to it as a remote site",
+            )
+        )
+    match = _VERSION_IN_PATH.search(local.text("postgresql", "bin_dir") or shared.text("postgresql", "bin_dir"))
+    if match and int(match[1]) < OLDEST_VERSION:
+        raise Refused(
+            msg(
+                "import_patroni.old_version",
+                "postgresql.bin_dir names PostgreSQL {version}; upgrade to {oldest} or later first",
+                version=match[1],
+                oldest=OLDEST_VERSION,
+            )
+        )
+
+
+def _translate_directories(result: ImportResult, local: Settings, data_dir: str) -> str:
+    """Return the value of ``spec.cluster``, which names the directory that contains postgresql.conf."""
+    if data_dir:
+        for key in ("data_dir", "config_dir"):
+            report(
+                result, local, ("postgresql", key), msg("import_patroni.replaced_by_option", "replaced by --data-dir")
+            )
+        return data_dir.rstrip("/")
+    data, config = (re.sub("/+", "/", local.text("postgresql", key)).rstrip("/") for key in ("data_dir", "config_dir"))
+    directory = config or data
+    if not directory.startswith("/") or string_formats.check_postgresql_cluster(directory):
+        raise Refused(
+            msg(
+                "import_patroni.data_dir_required",
+                "postgresql.data_dir is missing or is not a plain absolute path; name the directory with --data-dir",
+            )
+        )
+    local.pop("postgresql", "data_dir")
+    local.pop("postgresql", "config_dir")
+    if match := _DEBIAN_CONFIG_DIR.fullmatch(directory):
+        directory = match[1]
+    if config and config != data:
+        result.record_behavior_difference(
+            msg(
+                "import_patroni.separate_config",
+                "hasys finds the data through data_directory in {path}/postgresql.conf, so check that it is set",
+                path=config,
+            )
+        )
+    return directory
+
+
+def _translate_nodes(
+    result: ImportResult, local: Settings, arguments: Sequence[str], tags: Mapping[str, Mapping[str, object]] | None
+) -> list[dict[str, Any]]:
+    nodes = parse_nodes(arguments)
+    names = [node["name"] for node in nodes]
+    name = to_dns_label(local.text("name"), "")
+    if name in names:
+        local.pop("name")
+    else:
+        name = names[0]
+        reason = msg("import_patroni.member_name", "this member is taken to be the node {node}", node=name)
+        report(result, local, ("name",), reason)
+    all_tags = {node: {key: str(value) for key, value in entry.items()} for node, entry in (tags or {}).items()}
+    own = all_tags.setdefault(name, {})
+    if setting := local.pop("tags", "nofailover"):
+        own["nofailover"] = setting.value or ""
+    if re.fullmatch(r"-?\d{1,9}", local.text("tags", "failover_priority")):
+        own["failover_priority"] = local.text("tags", "failover_priority")
+        local.pop("tags", "failover_priority")
+    for key in ("noloadbalance", "clonefrom", "nosync", "nostream"):
+        if local.text("tags", key).lower() in _FALSE:
+            local.pop("tags", key)
+    has_priorities = any("failover_priority" in entry for entry in all_tags.values())
+    for node, argument in zip(nodes, arguments, strict=True):
+        entry = all_tags.get(node["name"], {})
+        priority = entry.get("failover_priority", "")
+        number = int(priority) if re.fullmatch(r"-?\d{1,9}", priority) else 1
+        # As in Patroni, nofailover overrides a contradicting priority.
+        if entry["nofailover"].lower() not in _FALSE if "nofailover" in entry else number <= 0:
+            node["takeover"], number = "Manual", 0
+        if "=" not in argument and (has_priorities or "takeover" in node):
+            node["priority"] = max(0, min(number, 1000))
+    if tags is None and len(nodes) > 1:
+        result.record_behavior_difference(
+            msg(
+                "import_patroni.other_tags",
+                "only the tags of {node} are known; if another member has nofailover, give its node takeover: Manual",
+                node=name,
+            )
+        )
+    return nodes
+
+
+def _translate_stop_timeout(result: ImportResult, shared: Settings) -> dict[str, Any]:
+    for key in ("primary_stop_timeout", "master_stop_timeout"):
+        value = shared.text(key)
+        # Patroni applies the timeout only in synchronous mode.
+        if re.fullmatch(r"\d{1,4}", value) and 0 < int(value) <= _MAX_STOP_SECONDS and _is_synchronous(shared):
+            shared.pop(key)
+            return {"failover": {"stopTimeout": f"{int(value)}s"}}
+        reason = msg("import_patroni.stop_timeout", "hasys allows 60s for a stop; see spec.failover.stopTimeout")
+        report(result, shared, (key,), reason)
+    return {}
+
+
+def _is_synchronous(shared: Settings) -> bool:
+    return shared.text("synchronous_mode").lower() in (*_TRUE, "quorum")
+
+
+def _translate_replication(result: ImportResult, local: Settings, shared: Settings) -> dict[str, str]:
+    parameters = {
+        key[2].lower(): settings.text(*key)
+        for settings in (shared, local)
+        for key in settings
+        if key[:2] == ("postgresql", "parameters") and len(key) == 3
+    }
+    for warning in find_warnings(parameters, ()):
+        result.record_behavior_difference(warning)
+    for key, allowed in (("synchronous_mode", ("quorum",)), ("synchronous_mode_strict", ())):
+        if (setting := shared.get(key)) and shared.text(key).lower() not in (*_TRUE, *_FALSE, *allowed):
+            raise Refused(
+                msg(
+                    "import_patroni.invalid_mode",
+                    "{location} is neither on nor off, so the replication mode is unknown; correct it",
+                    location=shared.locate([setting]),
+                )
+            )
+    is_synchronous, is_quorum = _is_synchronous(shared), shared.text("synchronous_mode").lower() == "quorum"
+    shared.pop("synchronous_mode")
+    if not is_synchronous:
+        for key in ("synchronous_mode_strict", "synchronous_node_count"):
+            report(result, shared, (key,), msg("import_patroni.needs_sync", "has no effect without synchronous_mode"))
+        if parameters.get("synchronous_standby_names"):
+            result.record_behavior_difference(
+                msg(
+                    "import_patroni.manual_sync",
+                    "hasys replaces synchronous_standby_names; commits still wait, for one standby of the group",
+                )
+            )
+            return {"replication": "Synchronous", "alone": "Wait"}
+        result.record_behavior_difference(
+            msg(
+                "import_patroni.asynchronous",
+                "replication stays asynchronous, so a failover can lose the commits of up to 10s (spec.maxLag); to "
+                "lose none, set spec.replication: Synchronous",
+            )
+        )
+        return {"replication": "Asynchronous"}
+    is_strict = shared.text("synchronous_mode_strict").lower() in _TRUE
+    shared.pop("synchronous_mode_strict")
+    if is_quorum:
+        result.record_behavior_difference(
+            msg(
+                "import_patroni.quorum",
+                "commits wait for a majority of the servers, and not for synchronous_node_count standbys",
+            )
+        )
+    elif shared.text("synchronous_node_count") not in ("", "1"):
+        result.record_behavior_difference(
+            msg(
+                "import_patroni.node_count",
+                "commits wait for only one standby, and not for synchronous_node_count; with spec.replication: Quorum, "
+                "they wait for a majority of the servers",
+            )
+        )
+    shared.pop("synchronous_node_count")
+    return {"replication": "Quorum" if is_quorum else "Synchronous", "alone": "Wait" if is_strict else "GoOn"}
+
+
+class _Scripts:
+    """Translates the scripts that Patroni calls into Command resources."""
+
+    def __init__(self, result: ImportResult, local: Settings, shared: Settings, group: str) -> None:
+        self._result, self._local, self._shared, self._group = result, local, shared, group
+
+    def add_pre_promote(self) -> str:
+        """Add the Command that must succeed before a promotion, and return its name or ""."""
+        if not (command := self._pop_command("pre_promote")):
+            return ""
+        return self._add("pre-promote", {"run": self._script(command)})
+
+    def add_callbacks(self, database: str, scope: str, primary_role: str) -> None:
+        """Add the Commands that run after a promotion and before a stop."""
+        common = {"after": [database], "onStartFailure": "Continue"}
+        if command := self._pop_command("callbacks", "on_role_change"):
+            run, undo = ([*command, "on_role_change", role, scope] for role in (primary_role, "replica"))
+            self._add("on-role-change", {"run": self._script(run), "undo": self._script(undo), **common})
+            self._result.record_behavior_difference(
+                msg(
+                    "import_patroni.role_change",
+                    "on_role_change gets the role {role} whenever the group starts, and replica before a graceful "
+                    "stop; it is not called when a node is fenced, so use a VirtualIP for an address",
+                    role=primary_role,
+                )
+            )
+        if command := self._pop_command("before_stop"):
+            self._add("before-stop", {"run": {"command": ["true"]}, "undo": self._script(command), **common})
+
+    def _add(self, name: str, spec: Mapping[str, Any]) -> str:
+        self._result.record_behavior_difference(
+            msg(
+                "import_patroni.scripts",
+                "scripts run as the user postgres for at most 60s, only on the Active, and at every start or stop of "
+                "the group",
+            )
+        )
+        return self._result.add_object("Command", name, spec, self._group)
+
+    @staticmethod
+    def _script(command: Sequence[str]) -> dict[str, Any]:
+        return {"command": list(command), "user": "postgres"}
+
+    def _pop_command(self, *key: str) -> list[str]:
+        """Return the arguments of a script. A section of patroni.yml replaces that of the dynamic configuration."""
+        settings = self._local if self._local.has("postgresql", key[0]) else self._shared
+        setting = settings.get("postgresql", *key)
+        if setting is None:
+            return []
+        try:
+            command = shlex.split(setting.value or "")
+        except ValueError:
+            command = []
+        is_usable = command and len(command) < 200 and all(word.isprintable() for word in command)
+        if is_usable and not any(_SECRET_ARGUMENT.search(word) for word in (*command[1:], *command[0].split("=")[:-1])):
+            settings.pop("postgresql", *key)
+            return command
+        if key == ("pre_promote",):  # Such a script usually fences the old primary, so it must not get lost.
+            raise Refused(
+                msg(
+                    "import_patroni.pre_promote",
+                    "{location} is not a valid command or may contain a password; move it into a script",
+                    location=settings.locate([setting]),
+                )
+            )
+        reason = msg("import_patroni.invalid_command", "not a valid command, or it may contain a password")
+        report(self._result, settings, ("postgresql", *key), reason)
+        return []
