@@ -84,6 +84,7 @@ nav:
           - guides/large-clusters.md
           - guides/ansible.md
           - guides/migration.md
+          - guides/migrate-from-hasys-v5.md
           - guides/uninstall.md
       - Protect services and data:
           - guides/protect-a-service.md

@@ -174,9 +174,16 @@ def test_migration(servers: Servers, page: Reader) -> None:
     page.run_through("n2# systemctl enable")
     _wait_for_owner(servers, portal, "n1")
 
+    for machine in (n1, n2):
+        machine.run("systemctl disable --now keepalived")
+
+
+@pytest.mark.page("guides/migrate-from-hasys-v5.md")
+def test_migrate_from_hasys_v5(servers: Servers, page: Reader) -> None:
+    n1, n2 = servers["n1"], servers["n2"]
     servers.write("n1", "hasys_variable_opt.sh", HA_SYS_SETTINGS)
     for machine in (n1, n2):
-        machine.run("systemctl disable --now keepalived && install /bin/true /usr/local/bin/condition.sh")
+        machine.run("install /bin/true /usr/local/bin/condition.sh")
     page.run_through("hasys import hasys-v5")
     expect_phrases(page, run_inline(servers, "n1", "cat erp.yaml"), "Not translated", "DSYNC_RECONNECT_COUNT")
     n1.run(f"echo '{ERP_ADDRESS}' >>erp.yaml")
