@@ -56,7 +56,7 @@ def keepalived_(file: str, nodes: Sequence[str]) -> None:
     addresses.
     """
     name, text = _read_input(file)
-    result = keepalived.translate(text, nodes, _read_script)
+    result = keepalived.translate(text, nodes, _read_script, path=None if file == "-" else Path(name))
     if not result.objects:
         _report_untranslated(result.skipped[:_SAMPLE_LINES])
         raise Refused(

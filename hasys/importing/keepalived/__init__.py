@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 
 from hasys.importing.keepalived import preprocessor, standalone_load_balancer
 from hasys.importing.keepalived.groups import GroupTranslator, find_failover_units
+from hasys.importing.keepalived.includes import IncludeReader
 from hasys.importing.keepalived.parser import parse
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.stop_script_detection import ScriptReader, null_script_reader
@@ -19,18 +21,22 @@ MAX_QUOTED_CHARS = 160
 """How much of an untranslated line is quoted in the report."""
 
 
-def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = null_script_reader) -> ImportResult:
+def translate(
+    text: str, nodes: Sequence[str], read_script: ScriptReader = null_script_reader, *, path: Path | None = None
+) -> ImportResult:
     """Translate the ``keepalived.conf`` of the first node into manifests.
 
-    Unrecognized input never raises. Every line is either translated or reported as not translated.
+    Every line is either translated or reported as not translated. If ``path``, the location of the file, is given, the
+    files that it includes are read from this machine. ``Refused`` is raised only if one of those cannot be read.
     """
     result = ImportResult()
     names = [node.partition("=")[0] for node in nodes]
-    preprocessed = preprocessor.preprocess(text, names[0])
+    includes = IncludeReader(path) if path else None
+    preprocessed = preprocessor.preprocess(text, names[0], includes)
     entries, faults = parse(preprocessed.effective)
     settings = SettingTracker(entries)
     other_settings = {
-        name: SettingTracker(parse(preprocessor.preprocess(text, name).effective)[0])
+        name: SettingTracker(parse(preprocessor.preprocess(text, name, includes).effective)[0])
         for name in names[1:]
         if preprocessed.has_conditions
     }
@@ -42,6 +48,14 @@ def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = null_
         standalone_load_balancer.add_group(result, settings, nodes, groups.default_interface)
     if settings.top_level_blocks("virtual_server"):
         VirtualServerTranslator(result, settings, groups.script_user, read_script).translate()
+    if includes and includes.files:
+        result.record_behavior_difference(
+            msg(
+                "keepalived.included_files",
+                "these included files were read too: {paths}",
+                paths=", ".join(map(str, includes.files)),
+            )
+        )
     if result.objects:
         result.record_behavior_difference(
             msg(

@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Callable, Sequence
 
 from hasys.api.schema import string_formats
-from hasys.importing.keepalived import unsupported_settings
+from hasys.importing.keepalived import unsupported_settings, virtual_macs
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult, to_dns_label
@@ -28,7 +28,12 @@ class AddressTranslator:
         self._line_by_address: dict[str, int] = {}
 
     def add_virtual_ip(
-        self, entry: ConfigEntry, group: str, interface_for: Callable[[ConfigEntry], object], announce_interval: str
+        self,
+        entry: ConfigEntry,
+        group: str,
+        interface_for: Callable[[ConfigEntry], object],
+        mac_for: Callable[[ConfigEntry], str],
+        announce_interval: str,
     ) -> str:
         """Add a ``VirtualIP`` for a line such as ``10.0.0.1/24 dev eth1 label eth1:1``.
 
@@ -45,7 +50,8 @@ class AddressTranslator:
                 )
             return ""
         self._line_by_address[str(address.ip)] = entry.line
-        dropped = _unsupported_options(entry.words[1:])
+        mac = mac_for(entry)
+        dropped = [option for option in _unsupported_options(entry.words[1:]) if not (mac and option == "use_vmac")]
         if dropped:
             self._settings.mark_untranslated(
                 entry, msg("keepalived.options_dropped", "imported without {options}", options=", ".join(dropped)[:80])
@@ -53,6 +59,7 @@ class AddressTranslator:
         spec = {
             "address": str(address),
             "interface": interface,
+            **({"virtualMAC": mac} if mac else {}),
             **({"announceInterval": announce_interval} if announce_interval else {}),
         }
         return self._result.add_object("VirtualIP", to_dns_label(f"ip-{address.ip}", "ip"), spec, group)
@@ -93,10 +100,11 @@ def interface_name_error(name: str) -> str:
     )
 
 
-def explicit_interface(entry: ConfigEntry) -> str:
-    """Return the interface that the line names with ``dev``, or "" if it names none."""
+def explicit_interface(entry: ConfigEntry, instance: ConfigEntry | None = None) -> str:
+    """Return the interface that the line names with ``dev``, or "" if it names none or the one of ``use_vmac``."""
     words = entry.words
-    return next((words[n + 1] for n in range(1, len(words) - 1) if words[n] == "dev"), "")
+    name = next((words[n + 1] for n in range(1, len(words) - 1) if words[n] == "dev"), "")
+    return "" if instance is not None and name == virtual_macs.interface_name(instance) else name
 
 
 def _interface_names(interface: object) -> Sequence[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
+from functools import partial
 
 from hasys.importing.keepalived import addresses
 from hasys.importing.keepalived.addresses import AddressTranslator
@@ -14,6 +15,7 @@ from hasys.importing.keepalived.priorities import PriorityTranslator
 from hasys.importing.keepalived.setting_tracker import SettingTracker, find_instance_on_peer
 from hasys.importing.keepalived.stop_script_detection import ScriptReader
 from hasys.importing.keepalived.track_rules import TrackTranslator, clamped_duration
+from hasys.importing.keepalived.virtual_macs import VirtualMacTranslator
 from hasys.importing.result import ImportResult, to_dns_label
 from hasys.model.coded_messages import msg
 
@@ -110,6 +112,7 @@ class GroupTranslator:
         self._result, self._settings, self._other_settings, self._nodes = result, settings, other_settings, nodes
         self._read_script = read_script
         self._addresses = AddressTranslator(result, settings)
+        self._macs = VirtualMacTranslator(result, settings)
         self._priorities = PriorityTranslator(result, settings, other_settings, nodes)
         defaults = next(iter(settings.top_level_blocks("global_defs")), ConfigEntry(0, (), ""))
         self.script_user = settings.consume_value(defaults, "script_user")
@@ -154,9 +157,14 @@ class GroupTranslator:
         refresh = (
             clamped_duration(self._settings.consume_value(instance, "garp_master_refresh"), 1) or self._garp_refresh
         )
-        self._settings.consume_last(instance, "interface")
+        base_interface = self._settings.consume_value(instance, "interface") or self.default_interface
+
+        def mac_for(entry: ConfigEntry) -> str:
+            is_on_base = addresses.explicit_interface(entry, instance) in ("", base_interface)
+            return self._macs.mac_for(instance, entry, group, is_on_base_interface=is_on_base)
+
         names = [
-            self._addresses.add_virtual_ip(entry, group, lambda entry: self._interface_for(instance, entry), refresh)
+            self._addresses.add_virtual_ip(entry, group, partial(self._interface_for, instance), mac_for, refresh)
             for block in instance.children
             if block.name in addresses.ADDRESS_BLOCKS
             for entry in self._settings.mark_used(block).children
@@ -166,7 +174,7 @@ class GroupTranslator:
     def _interface_for(self, instance: ConfigEntry, entry: ConfigEntry) -> object:
         """Return the interface of an address: one name, or a name for each node if they differ."""
         local = (
-            addresses.explicit_interface(entry)
+            addresses.explicit_interface(entry, instance)
             or self._settings.consume_value(instance, "interface")
             or self.default_interface
         )
@@ -179,7 +187,7 @@ class GroupTranslator:
                 else []
             )
             line = next((e for e in lines if e.name == entry.name), None)
-            device = addresses.explicit_interface(settings.mark_used(line)) if line is not None else ""
+            device = addresses.explicit_interface(settings.mark_used(line), counterpart) if line is not None else ""
             names[node] = (
                 device
                 or (settings.consume_value(counterpart, "interface") if counterpart else "")
@@ -193,4 +201,4 @@ class GroupTranslator:
         lines = [
             entry for block in instance.children if block.name in addresses.ADDRESS_BLOCKS for entry in block.children
         ]
-        return [addresses.explicit_interface(entry) or default for entry in lines]
+        return [addresses.explicit_interface(entry, instance) or default for entry in lines]

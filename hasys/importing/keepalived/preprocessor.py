@@ -1,7 +1,7 @@
 """Preprocess a ``keepalived.conf`` for one host: strip comments, evaluate conditions and substitute definitions.
 
-The rules are those of keepalived.conf(5), "Conditional configuration" and "Parameter substitution". Nothing is executed
-and no other file is read. Lines that would require either are reported.
+The rules are those of keepalived.conf(5), "Conditional configuration" and "Parameter substitution". Nothing is
+executed. Included files are read only if the caller provides a reader, and are reported otherwise.
 """
 
 from __future__ import annotations
@@ -9,13 +9,17 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
+from hasys.importing.keepalived.includes import MAX_FILES, IncludedLine, IncludeReader, too_many_includes
 from hasys.model.coded_messages import msg
 
 _FRAGMENT = re.compile(r'"(?:[^"\\]|\\.)*"?|\\.|[#!]|[^"\\#!]+|\\')
 _CONDITION = re.compile(r"@(\^?)(\S+)\s+(\S.*)")
 _DEFINITION = re.compile(r"\$([A-Za-z_]\w*)\s*=\s*(.*)", re.ASCII)
 _REFERENCE = re.compile(r"\$(?:\{([A-Za-z_]\w*)\}|([A-Za-z_]\w*)(?=[\s,)]|$))", re.ASCII)
-_INCLUDE = re.compile(r"include[rmwba]?\s+\S.*")
+_INCLUDE = re.compile(r"include[rmwba]?\s+(\S.*)")
+_MAX_INCLUDE_DEPTH = 8
+_CHARS_PER_INCLUDE = 2048
+"""A longer file counts as several includes, which limits the cost of including it repeatedly."""
 MAX_SUBSTITUTION_DEPTH, MAX_LINE_CHARS, MAX_SUBSTITUTIONS = 32, 4096, 20_000
 """The limits on the nesting of definitions, the length of an expanded line, and the total number of substitutions."""
 
@@ -41,9 +45,9 @@ class PreprocessedFile:
     """The lines that cannot be interpreted from this file alone, each with the reason."""
 
 
-def preprocess(text: str, host: str) -> PreprocessedFile:
+def preprocess(text: str, host: str, includes: IncludeReader | None = None) -> PreprocessedFile:
     """Preprocess ``text`` for ``host``, which is the host name unless keepalived runs with ``-i``."""
-    preprocessor = _Preprocessor(host)
+    preprocessor = _Preprocessor(host, includes)
     for number, line in enumerate(text.split("\n"), start=1):
         preprocessor.process_line(number, strip_comment(line))
     preprocessor.report_unused_definitions()
@@ -67,7 +71,7 @@ def strip_comment(line: str) -> str:
 class _Preprocessor:
     """Preprocesses a file line by line, collecting the output in ``result``."""
 
-    def __init__(self, host: str) -> None:
+    def __init__(self, host: str, includes: IncludeReader | None) -> None:
         self.result = PreprocessedFile()
         self._host = host
         self._definitions: dict[str, list[str]] = {"_HASH": ["#"], "_BANG": ["!"], "_INSTANCE": [host]}
@@ -75,6 +79,11 @@ class _Preprocessor:
         self._open_definition = ""
         """The name of the definition that continues on the next line, or ""."""
         self._substitutions = 0
+        self._includes, self._include_count = includes, 0
+        self._open_files = [includes.main_file] if includes else []
+        """The file that is being read, preceded by those that include it."""
+        if includes:
+            self._definitions["_PWD"] = [str(includes.main_file.parent)]
 
     def process_line(self, number: int, text: str, depth: int = 0) -> None:
         """Process one line of the file, or of a definition that is used on line ``number``."""
@@ -100,7 +109,9 @@ class _Preprocessor:
             self._record_skipped_line(
                 number, text, msg("keepalived.sequence_unsupported", "write out the lines that it expands to")
             )
-        elif _INCLUDE.fullmatch(text):
+        elif self._includes and (include := _INCLUDE.fullmatch(text)) and not self._find_reference(text):
+            self._include(self._includes, SourceLine(number, text), include[1].strip('"'), depth)
+        elif not self._includes and _INCLUDE.fullmatch(text):
             self._record_skipped_line(
                 number,
                 text,
@@ -116,6 +127,30 @@ class _Preprocessor:
         for name, line in self._unused.items():
             self.result.skipped.append((line, msg("keepalived.unused_definition", "${name} is not used", name=name)))
 
+    def _include(self, reader: IncludeReader, line: SourceLine, pattern: str, depth: int) -> None:
+        """Process the files that an ``include`` line names, as if they were written in its place."""
+        paths = reader.find(pattern, self._open_files[-1])
+        if not paths:
+            self.result.skipped.append((line, msg("keepalived.include_not_found", "no file on this machine matches")))
+        for path in paths:
+            if path in self._open_files or len(self._open_files) > _MAX_INCLUDE_DEPTH:
+                reason = msg("keepalived.include_loop", "{path} includes itself, or is nested too deeply", path=path)
+                self.result.skipped.append((line, reason))
+                continue
+            file = reader.read(path)
+            self._include_count += 1 + len(file.text) // _CHARS_PER_INCLUDE
+            if self._include_count > 2 * MAX_FILES:
+                raise too_many_includes()
+            self._open_files.append(path)
+            self._definitions["_PWD"] = [str(path.parent)]
+            for number, text in enumerate(file.text.split("\n"), start=1):
+                self.process_line(IncludedLine(file, number), strip_comment(text), depth)
+            self._open_files.pop()
+            self._definitions["_PWD"] = [str(self._open_files[-1].parent)]
+
+    def _find_reference(self, text: str) -> re.Match[str] | None:
+        return next((m for m in _REFERENCE.finditer(text) if (m[1] or m[2]) in self._definitions), None)
+
     def _continue_definition(self, text: str) -> None:
         """Append a line to the open definition. A line without a trailing backslash ends the definition."""
         value = text.removesuffix("\\").rstrip()
@@ -126,7 +161,7 @@ class _Preprocessor:
 
     def _substitute_definitions(self, number: int, text: str, depth: int) -> None:
         """Substitute the definitions in a line. The result can itself be a condition or a definition."""
-        reference = next((m for m in _REFERENCE.finditer(text) if (m[1] or m[2]) in self._definitions), None)
+        reference = self._find_reference(text)
         if reference is None:
             self.result.effective.append(SourceLine(number, text))
             return
