@@ -19,6 +19,7 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys protect mariadb --address 192.0.2.125",
         "hasys protect myapp --address 192.0.2.124 --path /srv/uploads --dry-run",
     ],
+    "adopt": ["hasys adopt keepalived --dry-run", "hasys adopt patroni", "hasys adopt pacemaker --revert"],
     "unprotect": ["hasys unprotect mariadb"],
     "module install": [
         "hasys module install mariadb --group crm --set address=192.0.2.125/24",

@@ -95,6 +95,12 @@ COMMANDS = {
     "delete": LazyCommand(
         "hasys.cli.commands.apply", "delete", msg("help_summary.delete", "Delete objects."), _CONFIGURE
     ),
+    "adopt": LazyCommand(
+        "hasys.cli.commands.adopt",
+        "adopt",
+        msg("help_summary.adopt", "Take over from keepalived, Pacemaker or Patroni."),
+        _CONFIGURE,
+    ),
     "import": LazyCommand(
         "hasys.cli.commands.import_config",
         "import_",

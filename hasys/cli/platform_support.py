@@ -16,7 +16,7 @@ WINDOWS_MODULES = dict.fromkeys(("join", "install"), "hasys.cli.commands.windows
 """The commands that have another implementation on Windows."""
 LINUX_COMMANDS = frozenset(
     {
-        *("demo", "doctor", "init", "protect", "unprotect", "module", "new", "menu", "rolling", "approve"),
+        *("demo", "doctor", "init", "protect", "unprotect", "adopt", "module", "new", "menu", "rolling", "approve"),
         *("volume", "quarantine", "restore", "invite", "leave", "uninstall", "upgrade", "renew"),
         *("agent", "guard", "health", "telemetry", "command-files", "directory relabel"),
         *("manager protect", "manager unprotect", "manager snapshot", "manager standby"),

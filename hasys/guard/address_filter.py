@@ -311,21 +311,30 @@ class AddressFilter:
                 self.hold(group, addresses, expiries[group], relays=group in self._relays)
 
     # ---- Leases
-    def hold(self, group: str, addresses: Collection[str], until: float, *, relays: bool = False) -> None:
+    def hold(
+        self,
+        group: str,
+        addresses: Collection[str],
+        until: float,
+        *,
+        relays: bool = False,
+        before_filtering: bool = False,
+    ) -> None:
         """Unblock these addresses of a group until its lease ends at ``until``, and block its other addresses.
 
         The group then counts as held.
 
         This is the only way to unblock an address. A farm instance may serve its addresses but not announce them. For
         the farm itself, which ``relays``, the reverse applies. May raise :class:`LeaseExpired` or
-        :class:`FilterModified`.
+        :class:`FilterModified`. The addresses must be filtered, unless the caller is about to filter them and sets
+        ``before_filtering``.
         """
         if relays != (group in self._relays):
             self.drop([group])
             (self._relays.add if relays else self._relays.discard)(group)
         set_name_of = functools.partial(permitted_set_name, self._permission_for_group(group))
         desired = frozenset(addresses)
-        if not desired <= self.filtered:
+        if not (before_filtering or desired <= self.filtered):
             raise FilterError(
                 msg(
                     "address_filter.not_filtered",

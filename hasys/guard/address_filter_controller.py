@@ -29,15 +29,17 @@ class FilterController:
         self._unicast_filter = UnicastFilter(deps.links)
         self._installed_macs: frozenset[VirtualMac] = frozenset()
 
-    def sync_table_with_plans(self) -> None:
-        """Update the table and its chains to match the current plans and interfaces. May raise ``Refused``."""
+    def sync_table_with_plans(self, detached: Collection[str] = ()) -> None:
+        """Update the table and its chains to match the current plans and interfaces. May raise ``Refused``.
+
+        An address that is no longer planned stays filtered until it is off its interface, unless it is ``detached``.
+        """
         address_filter = self._filter
         if address_filter is None:
             return
         desired = frozenset(a.address for a in self._state.persistent.filtered_addresses)
-        dropped = address_filter.filtered - desired
+        dropped = address_filter.filtered - desired - frozenset(detached)
         try:
-            # filtered until it is off its interface
             desired |= frozenset(self._deps.machine.present_addresses(dropped))
             address_interfaces, other_interfaces = self._interfaces_needing_rules()
             macs = address_filter.virtual_macs = self._planned_macs()
@@ -85,6 +87,11 @@ class FilterController:
         except FilterError as e:
             lost.append(Revoke(permit.group, permit.epoch, str(e)))
         return lost
+
+    def hold_unfiltered(self, group: str, addresses: Collection[str], until: float) -> None:
+        """Unblock those of the addresses that are not filtered yet. Raise :class:`FilterError` on failure."""
+        if self._filter is not None and (unfiltered := frozenset(addresses) - self._filter.filtered):
+            self._filter.hold(group, unfiltered, until, before_filtering=True)
 
     def extend(self, until: Mapping[str, float]) -> list[Revoke]:
         """Keep the addresses of each unblocked group open in the kernel until that group's time in ``until``."""

@@ -457,13 +457,7 @@ class Guard:
         """
         group = plan.group
         if self.fences.is_fencing(group):
-            raise Refused(
-                msg(
-                    "guard.group_being_fenced",
-                    "group {group} is being fenced on this node; wait until fencing has finished",
-                    group=group,
-                )
-            )
+            raise Refused(_being_fenced_message(group))
         if self.deps.address_filter is None and any(isinstance(e, AnyAddress) for e in plan.entries):
             raise Refused(
                 msg(
@@ -498,12 +492,24 @@ class Guard:
             persistent = persistent.with_permitted(plan.group)
         self.state.save_or_raise(persistent)
         try:
+            if stored is not None and not stored.entries:
+                self._unblock_before_filtering(plan)
             self.filters.sync_table_with_plans()
             to_block = {e.address for e in dropped if isinstance(e, AnyAddress)} - _plan_addresses(plan)
             self.filters.block(plan.group, to_block)
         except (Refused, FilterError) as e:
             self.state.save(before)
             raise Refused(str(e)) from None
+
+    def _unblock_before_filtering(self, plan: Plan) -> None:
+        """Put addresses that serve clients without a filter under the lease, so that the filter drops no packet.
+
+        This applies to an adoption, in which the agent obtains the permit for an empty plan first.
+        """
+        held = self.deps.holder.held_groups().get(plan.group)
+        is_permitted = plan.group in self.persistent_state.held and plan.group not in self.releasing
+        if is_permitted and held is not None and (held.epoch, held.version) == (plan.epoch, plan.version):
+            self.filters.hold_unfiltered(plan.group, _plan_addresses(plan), held.until)
 
     def set_extra_filtered_addresses(self, addresses: frozenset[Address]) -> None:
         """Set all the addresses that must be filtered in addition to those in plans. May raise ``Refused``."""
@@ -531,13 +537,7 @@ class Guard:
         ``StaleEpoch``, nothing has changed.
         """
         if self.fences.is_fencing(group):
-            raise Refused(
-                msg(
-                    "guard.group_being_fenced",
-                    "group {group} is being fenced on this node; wait until fencing has finished",
-                    group=group,
-                )
-            )
+            raise Refused(_being_fenced_message(group))
         if farm_epoch := self.filters.buckets.start_quorum_override(group, self.now()):
             return farm_epoch
         if self.gateway is not None and not by_policy:
@@ -600,6 +600,29 @@ class Guard:
         self.apply(self.deps.holder.on_released(group, epoch, self.now()))
         self.tick()
         return []
+
+    def detach(self, group: str, epoch: int, addresses: Collection[str]) -> None:
+        """Release a group and leave everything of it in place, with its addresses unfiltered. May raise ``Refused``."""
+        if self.fences.is_fencing(group):
+            raise Refused(_being_fenced_message(group))
+        stored = self.persistent_state.plans.get(group)
+        if stored is not None:
+            epoch, addresses = max(epoch, stored.plan.epoch), {*addresses, *(a.address for a in stored.addresses)}
+        cause = msg("guard_override.detached", "the group was handed to another cluster manager")
+        self.state.save_or_raise(self.overrides.state_with_group_released(self.persistent_state, group, epoch, cause))
+        self.releasing.discard(group)
+        self.filters.sync_table_with_plans(detached=addresses)
+        self._block_groups([group])  # Only the lease mark is left, because the addresses are no longer filtered.
+        self.apply(self.deps.holder.on_released(group, epoch, self.now()))
+        self.tick()
+
+
+def _being_fenced_message(group: str) -> str:
+    return msg(
+        "guard.group_being_fenced",
+        "group {group} is being fenced on this node; wait until fencing has finished",
+        group=group,
+    )
 
 
 def _plan_addresses(plan: Plan) -> set[str]:

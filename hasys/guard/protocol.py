@@ -105,6 +105,18 @@ class Release:
 
 
 @dataclass(frozen=True, slots=True)
+class Detach:
+    """Release the group without undoing anything, because another cluster manager continues with it.
+
+    The guard forgets the plan, and stops filtering ``addresses`` even if they are on an interface.
+    """
+
+    group: str
+    epoch: int
+    addresses: tuple[Address, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Status:
     """Request the guard's complete state, for display to users."""
 
@@ -218,6 +230,7 @@ Request: TypeAlias = (
     | Plan
     | Permit
     | Release
+    | Detach
     | Status
     | ReportNetworkFaults
     | PingReply
@@ -371,6 +384,7 @@ _REQUEST_TYPES: Mapping[str, type[Request]] = {
     "standby": Standby,
     "permit": Permit,
     "release": Release,
+    "detach": Detach,
     "status": Status,
     "alive": PingReply,
     "swear": StartOverride,

@@ -96,6 +96,8 @@ class RequestHandler:
                 blockers = guard.release(group, epoch)
                 if blockers:
                     raise RequestError(join_texts("; ", blockers), "blocked")
+            case protocol.Detach(group, epoch, addresses):
+                guard.detach(group, epoch, {address.address for address in addresses})
             case protocol.ReportNetworkFaults(faults):
                 guard.set_network_faults(faults)
             case protocol.Status():

@@ -69,9 +69,12 @@ class ImportResult:
             header += ["# Not translated:", *(f"#   {to_comment_text(line)}" for line in self.skipped)]
         if self.notes:
             header += ["# Differences in behavior:", *(f"#   {to_comment_text(line)}" for line in self.notes)]
-        # Messages appear only in the comments, because the safe dumper rejects a string that has a code.
+        return "\n".join(header) + "\n" + self.render_objects()
+
+    def render_objects(self) -> str:
+        """Return the objects as YAML. They must not contain messages, because the dumper rejects a coded string."""
         body = yaml.safe_dump_all(self.objects, sort_keys=False, default_flow_style=None, width=110)
-        return "\n".join(header) + "\n" + (body if self.objects else "")
+        return body if self.objects else ""
 
 
 def to_dns_label(text: str, default: str) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from hasys.model.adoption import GroupAdoption
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.in_sync_set import ReplicaMetadata
@@ -331,6 +332,7 @@ class Group:
     They affect only the reported redundancy, and never a placement decision.
     """
     compared_with: str = ""
+    adoption: GroupAdoption | None = None
 
     @property
     def has_data(self) -> bool:

@@ -198,6 +198,28 @@ _REASONS = (
         meaning="The group's failover mode applies again.",
     ),
     EventReason(
+        "GroupAdopted", N, "hasys manages {group} instead of {product}",
+        meaning="`hasys adopt` has finished, or a reversal was abandoned. The other product is stopped.",
+    ),
+    EventReason(
+        "ReversalStarted", N, "{group} is being handed back to {product}",
+        meaning="A user ran `hasys adopt --revert`. The service keeps running.",
+    ),
+    EventReason(
+        "GroupHandedBack", N, "{product} manages the service of {group} again",
+        meaning="hasys no longer acts on the group, and deleting it does not affect the service.",
+    ),
+    EventReason(
+        "AdoptionAbandoned", W, "the handover of {group} between {product} and hasys was abandoned: {cause}",
+        meaning="The service stays with the manager that it had before `hasys adopt` was run.",
+        advice="Remove the cause, and run the same command again.",
+    ),
+    EventReason(
+        "AdoptionBlocked", W, "a step in the handover of {group} between {product} and hasys keeps failing: {cause}",
+        meaning="The other product could not be stopped or resumed on a node. hasys retries until it succeeds.",
+        advice="Remove the cause on that node.",
+    ),
+    EventReason(
         "GroupMaintenanceStarted", N, "{group} is in maintenance mode: {cause}",
         meaning="hasys does not restart the group's services or move the group by itself, and its monitors are "
         "suspended.",

@@ -13,6 +13,7 @@ from dataclasses import replace
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import Assignment, Phase
 from hasys.placement import (
+    adoptions,
     directory_replica_eligibility,
     failover_limits,
     farm_relays,
@@ -46,6 +47,9 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     scheduled_operations.resume_if_due(builder, name)
     scheduled_operations.start_if_due(builder, name)
     group = builder.groups[name]
+    if adoptions.is_pinned(group):
+        _record_phase(builder, name, adoptions.reconcile(builder, name))
+        return
     if group.farm and not builder.view.farms:
         _record_phase(
             builder,
@@ -192,7 +196,8 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     if (record.phase, record.reason) != (phase, reason):
         builder.set_group_record(name, replace(record, phase=phase, reason=reason))
     is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # The other instances serve.
-    if is_new_phase and phase in _PHASE_EVENTS and not is_reported_by_farm:
+    is_handed_back = group.adoption is not None and group.adoption.phase.is_handed_back  # The service keeps running.
+    if is_new_phase and phase in _PHASE_EVENTS and not (is_reported_by_farm or is_handed_back):
         builder.add_group_event(name, _PHASE_EVENTS[phase], node=group.assignment.node, cause=reason)
 
 

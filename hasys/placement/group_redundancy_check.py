@@ -15,7 +15,7 @@ from dataclasses import replace
 from hasys.model.cluster_view import ClusterView, Group, Node, Role
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import Phase
-from hasys.placement import directory_replica_eligibility, farm_relays, node_selection
+from hasys.placement import adoptions, directory_replica_eligibility, farm_relays, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 
 STABLE_SECONDS = 5.0
@@ -45,6 +45,8 @@ def _explain_differences(group: Group, view: ClusterView) -> str:
 
 def explain_no_takeover(group: Group, view: ClusterView) -> str:
     """Return why no other node would take the group over after the loss of its node, or "" if one would."""
+    if adoptions.is_pinned(group):
+        return adoptions.explain_pending_handover(group)
     if group.quorum_override_holder:
         return msg(
             "placement.override_may_serve", "{node} may be serving the group", node=group.quorum_override_holder

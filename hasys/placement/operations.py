@@ -16,6 +16,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.node_jobs import is_job_command
 from hasys.model.placement_records import NodeState, Phase
 from hasys.placement import (
+    adoptions,
     database_eligibility,
     directory_replica_eligibility,
     drains,
@@ -133,6 +134,8 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
             return msg("placement.group_not_found", "group {group} does not exist", group=op.group)
         if group.deleting:
             return msg("placement.group_being_deleted", "group {group} is being deleted", group=op.group)
+        if handover := adoptions.explain_pending_handover(group):
+            return handover
         if (
             group.assignment.stopped
             and op.type in _REFUSED_WHILE_STOPPED

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 
 import anyio
 
+from hasys.api.schema.adoption_records import adoption_phase, was_adopted_with
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.config import NodeConfig
 from hasys.config.replacement_request import Replacement
@@ -76,6 +77,8 @@ class AddressRegistrar:
         for name, group in self._cache.groups.items():
             if all(candidate.name != self._node for candidate in group.spec.nodes):
                 continue
+            if (phase := adoption_phase(group)) is not None and not phase.is_managed:
+                continue  # Another manager may serve the address here. The holder's fence plan filters it there.
             for resource in self._cache.resources(name).values():
                 if not isinstance(resource, pb.VirtualIP) or self.find_local_address_conflict(resource):
                     continue
@@ -86,7 +89,7 @@ class AddressRegistrar:
         """Return an error message if the virtual IP is one of this machine's own addresses, otherwise ""."""
         address, uid = address_of(resource.spec), resource.metadata.uid
         native = self._find_native(address)
-        if native is None:
+        if native is None or was_adopted_with(self._cache.groups.get(resource.metadata.group), resource.metadata):
             return ""
         interface, since = native
         if uid not in self._is_preexisting:

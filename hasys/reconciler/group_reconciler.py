@@ -14,11 +14,13 @@ from dataclasses import replace
 import anyio
 from anyio.abc import TaskGroup
 
+from hasys.api.schema.adoption_records import adoption_phase, progress_of
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.post_lease_stop_time import max_unmount_timeout
 from hasys.guard.fence_plan_entries import AnyAddress
 from hasys.guard.protocol import DEFAULT_UNMOUNT_SECONDS, Plan
-from hasys.model.coded_messages import msg
+from hasys.model.adoption import AdoptionPhase
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import is_instance
 from hasys.model.log_format import set_log_context
@@ -40,6 +42,7 @@ from hasys.reconciler.fence_plan_builder import (
     to_plan_entry,
     to_start_order_step,
 )
+from hasys.reconciler.group_detachment import detach_group
 from hasys.reconciler.group_reporter import GroupReporter
 from hasys.reconciler.group_teardown import GroupReleaser
 from hasys.reconciler.node_context import NodeContext
@@ -129,6 +132,8 @@ class GroupReconciler:
         """The epoch under which all resources came up here, or 0 if they have not."""
         self.monitor_suspension = Supervision.NORMAL
         """Why the group's monitors are suspended on this node, or ``NORMAL`` if they are not."""
+        self.handover_outcomes: dict[AdoptionPhase, str] = {}
+        """The error of this node's part in a phase of an adoption, or "" once that part is complete."""
 
     async def reconcile(self) -> float | None:
         """Take the next step towards the desired state.
@@ -217,6 +222,9 @@ class GroupReconciler:
         await context.registrar.ensure_registered()
         override = context.guard.override_of(self.name)
         desired = compute_desired_state(context.cache.groups.get(self.name), context.node, override)
+        if (phase := self._adoption_phase()) is not None and not phase.is_managed:
+            return None if context.cache.stale else await self._reconcile_handover(phase, desired)
+        self.handover_outcomes.clear()
         if (
             context.cache.stale
             and override is None
@@ -257,6 +265,72 @@ class GroupReconciler:
         """Announce the addresses that the group holds on this node to the network neighbors again."""
         for runner in self._runners.values():
             runner.driver.announce()
+
+    # ------------------------------------------------------------------------------------------------ adoption
+
+    def _adoption_phase(self) -> AdoptionPhase | None:
+        return adoption_phase(self._context.cache.groups.get(self.name))
+
+    async def _reconcile_handover(self, phase: AdoptionPhase, desired: DesiredState) -> float | None:
+        """Reconcile a group that changes hands between hasys and another manager. Nothing is started or stopped."""
+        context = self._context
+        record = context.cache.groups[self.name].status.adoption
+        if phase is AdoptionPhase.TAKING_OVER and record.holders.get(self.name) != context.node:
+            context.replicas.reconcile_standby(self.name)
+            self.handover_outcomes = {phase: ""}
+        elif phase is AdoptionPhase.TAKING_OVER and desired.role is DesiredRole.HOLD:
+            return await self._take_over_in_place(desired)
+        elif phase.is_handed_back and progress_of(record).next_step(context.node) is AdoptionPhase.DETACHING:
+            return await self._detach(desired)
+        elif phase is AdoptionPhase.PAUSING:
+            self.handover_outcomes.clear()
+        return None
+
+    async def _take_over_in_place(self, desired: DesiredState) -> float | None:
+        """Bring the running resources under this node's lease."""
+        guard = self._context.guard
+        if self._epoch != desired.epoch:
+            self._begin_epoch(desired)
+        await self._sync_runners(desired)
+        if error := self._find_takeover_error():
+            self.handover_outcomes = {AdoptionPhase.TAKING_OVER: error}
+            return None
+        # The guard blocks a planned address until the permit, so the permit is obtained for an empty plan first.
+        plan = guard.plan_of(self.name)
+        empty = Plan(self.name, desired.epoch, desired.resources_version, ())
+        if (plan is None or not plan.entries) and not await guard.send_plan(empty):
+            return PERMIT_RETRY_SECONDS
+        delay = await self._reconcile_assigned(desired)
+        if self._has_fully_started_in_epoch():
+            self.handover_outcomes = {AdoptionPhase.TAKING_OVER: ""}
+        return delay
+
+    def _find_takeover_error(self) -> str:
+        if self._epoch <= self._context.guard.released_epoch(self.name):
+            return msg("adoption.fenced", "the guard has fenced {group}", group=self.name)
+        for name, runner in self._runners.items():
+            if not runner.adopted:
+                return msg("agent.resource_not_running", "{name} is not running on this node", name=name)
+            if runner.driver.condition.state is State.FAILED:
+                return concat(name, ": ", runner.driver.condition.message)
+        return ""
+
+    async def _detach(self, desired: DesiredState) -> float | None:
+        """Let go of the group and leave it running."""
+        if self.handover_outcomes.get(AdoptionPhase.DETACHING) == "":
+            return None
+        self._is_running = False
+        self._connection_hold.release()
+        for name, resource in self._context.cache.resources(self.name).items():
+            self._runners[name] = self._runners.get(name) or self._create_runner(resource)
+        try:
+            await detach_group(self._context, self.name, desired.epoch, self._runners.values())
+        except HasysError as e:
+            self.handover_outcomes = {AdoptionPhase.DETACHING: str(e)}
+            return PERMIT_RETRY_SECONDS
+        self._runners.clear()
+        self._epoch, self.handover_outcomes = 0, {AdoptionPhase.DETACHING: ""}
+        return None
 
     # ------------------------------------------------------------------------------------------------ holding
 
@@ -605,6 +679,7 @@ class GroupReconciler:
                 reason, ref, epoch, cause, took
             ),
             get_supervision=lambda: context.get_supervision(self.name),
+            is_adopting=lambda: self._adoption_phase() is AdoptionPhase.TAKING_OVER,
         )
         return context.create_driver(resource, driver_context)
 

@@ -255,6 +255,16 @@ class GuardConnection:
     async def release(self, group: str, epoch: int) -> None:
         """Tell the guard that nothing of the group is left here, up to and including ``epoch``."""
         await self._require_client().release(group, epoch)
+        self._on_released(group, epoch)
+
+    async def detach(self, group: str, epoch: int, addresses: Iterable[Address]) -> None:
+        """Release the group without undoing anything. See :class:`hasys.guard.protocol.Detach`."""
+        plan = self._plans.get(group)
+        epoch = max(epoch, plan.epoch if plan is not None else 0)
+        await self._require_client().submit(protocol.Detach(group, epoch, tuple(addresses)))
+        self._on_released(group, epoch)
+
+    def _on_released(self, group: str, epoch: int) -> None:
         self._released[group] = max(epoch, self.released_epoch(group))
         self._permitted.pop(group, None)
         self._plans.pop(group, None)

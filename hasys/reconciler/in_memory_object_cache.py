@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.api.schema import kinds
+from hasys.api.schema.adoption_records import adoption_phase, is_passive_on
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.max_supported_cluster_level import highest_common_level
@@ -21,7 +22,8 @@ from hasys.v1 import objects_pb2 as pb
 class ObjectCache:
     """The objects as last received from the store. They are shared, so callers must not modify them."""
 
-    def __init__(self) -> None:
+    def __init__(self, node: str = "") -> None:
+        self._node = node
         self.synced = False
         """Whether the cache is complete. Until it is, the absence of an object means nothing."""
         self.stale = False
@@ -45,7 +47,18 @@ class ObjectCache:
         self._monitors: dict[str, dict[str, pb.Monitor]] = {}
 
     def resources(self, group: str) -> Mapping[str, Resource]:
-        """Return the resources that a group runs on a single node, keyed by name."""
+        """Return the resources that a group runs on a single node, keyed by name.
+
+        A group has none while another cluster manager runs them, so that no component of the agent touches them.
+        """
+        return {} if self._is_passive(group) else self.stored_resources(group)
+
+    def _is_passive(self, group: str) -> bool:
+        owner = self.groups.get(group)
+        return owner is not None and is_passive_on(owner, self._node)
+
+    def stored_resources(self, group: str) -> Mapping[str, Resource]:
+        """Return the same as :meth:`resources`, but also while another cluster manager runs them."""
         resources, owner = self._resources.get(group, {}), self.groups.get(group)
         if owner is None or owner.spec.mode != pb.GroupSpec.Farm:
             return resources
@@ -54,7 +67,8 @@ class ObjectCache:
     def monitors(self, group: str) -> Mapping[str, pb.Monitor]:
         """Return the monitors of a group, keyed by name. A farm has none, because its instances run them."""
         owner = self.groups.get(group)
-        return {} if owner is not None and owner.spec.mode == pb.GroupSpec.Farm else self._monitors.get(group, {})
+        is_farm = owner is not None and owner.spec.mode == pb.GroupSpec.Farm
+        return {} if is_farm or self._is_passive(group) else self._monitors.get(group, {})
 
     def clear(self) -> None:
         """Discard all objects before the store sends a complete listing."""
@@ -94,6 +108,8 @@ class ObjectCache:
             return {ref.group}
         if obj.WhichOneof("kind") == "group":
             self._track_spec_change(self.groups.get(ref.name), obj.group)
+            if obj.group.status.adoption != self.groups.get(ref.name, obj.group).status.adoption:
+                self.spec_version += 1  # The phase decides which resources and addresses count.
             self.groups[ref.name] = obj.group
             return {ref.name}
         if obj.WhichOneof("kind") == "node":
@@ -121,7 +137,10 @@ class ObjectCache:
             self.nodes.pop(ref.name, None)
             return set()
         if ref.kind == "Group":
-            self.groups.pop(ref.name, None)
+            phase = adoption_phase(self.groups.pop(ref.name, None))
+            if phase is not None and phase.is_handed_back:  # Their deletions may arrive in a later batch.
+                self._resources.pop(ref.name, None)
+                self._monitors.pop(ref.name, None)
             return {ref.name}
         by_group = self._monitors if ref.kind == "Monitor" else self._resources
         by_name = by_group.get(ref.group)

@@ -27,6 +27,7 @@ from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.guard import client as guard_client
 from hasys.linux import memory_lock, procfs
 from hasys.linux.sd_notify import Notifier
+from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import msg
 from hasys.model.log_format import log_to_stderr
 from hasys.monitors.agent_state_for_checks import AgentState
@@ -34,6 +35,7 @@ from hasys.monitors.hasys_processes import list_own_processes
 from hasys.monitors.load_balancer_checks import BackendCheckFactory
 from hasys.reconciler import node_boot_hook, persistent_object_cache
 from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
+from hasys.reconciler.adoption_steps import AdoptionSteps
 from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.connection_hold_filter import HoldFilter, hold_table_name
 from hasys.reconciler.connection_holds import ConnectionHolds
@@ -145,7 +147,7 @@ class Agent:
     def __init__(
         self, config: NodeConfig, store: StoreClient, base_cgroup: Cgroup, agent_cgroup: Cgroup, tasks: TaskGroup
     ) -> None:
-        self.cache = ObjectCache()
+        self.cache = ObjectCache(config.name)
         self._store = store
         self._base_cgroup = base_cgroup
         self._tasks = tasks
@@ -333,6 +335,9 @@ class Agent:
             databases.is_switching_version,
         )
         self._connection_holds = ConnectionHolds(HoldFilter(hold_table_name(config.instance)).apply, read_activity)
+        self._adoptions = AdoptionSteps(
+            config.name, self.cache, config.data_dir, self._get_handover_outcome, store.report_adoption
+        )
         self._context = NodeContext(
             node=config.name,
             cache=self.cache,
@@ -445,6 +450,7 @@ class Agent:
             "factreporter": self.fact_reporter.run,
             "networkwatcher": self.networks.run,
             "connectionsync": self.connections.run,
+            "adoptions": self._adoptions.run,
             "supervision": self._supervision.run,
             "reboothandler": self.reboot_handler.run,
             "drillscheduler": self.drill_scheduler.run,
@@ -471,7 +477,7 @@ class Agent:
 
     async def _watch_store(self) -> None:
         """Keep the cache in sync with the store, and wake the components that each change affects."""
-        previous = ObjectCache()  # A previous agent may have run replicas of groups that were deleted since.
+        previous = ObjectCache(self._config.name)  # A previous agent may have run replicas of since deleted groups.
         if cached := await to_thread.run_sync(persistent_object_cache.read, self._cache_path):
             previous.apply(cached)
         async for batch in merge_initial_listing(self._store.watch()):
@@ -522,9 +528,14 @@ class Agent:
         self.monitors.reconcile(name, group.serving_epoch, group.monitor_suspension)
         if group.serving_epoch and self.guard.is_connected and self.policy.mode.policy in TIEBREAKER_POLICIES:
             await self._standalone_flag.reconcile(name, self.guard.session)
+        self._adoptions.on_group_changed(name)
         if delay == FORGET:
             del self._groups[name]
         return delay
+
+    def _get_handover_outcome(self, group: str, phase: AdoptionPhase) -> str | None:
+        reconciler = self._groups.get(group)
+        return None if reconciler is None else reconciler.handover_outcomes.get(phase)
 
     def _restart_resource(self, group: str, resource: str) -> str:
         """Restart a resource on behalf of a monitor. See :meth:`GroupReconciler.restart`."""

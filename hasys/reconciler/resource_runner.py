@@ -142,6 +142,11 @@ class ResourceRunner:
         """Cancel a stop in progress and leave the resource as it is."""
         self._scope.cancel()
 
+    async def cancel_and_wait(self) -> None:
+        """Cancel whatever the driver is doing, leave the resource as it is, and wait until the driver has returned."""
+        self._scope.cancel()
+        await self._idle.wait()
+
     def _start_driver_task(self) -> None:
         self._scope = anyio.CancelScope()
         previous_done, self._idle = self._idle, anyio.Event()

@@ -164,6 +164,11 @@ class StoreClient:
         path = "/hasys.v1.Resources/ConfirmPolicyStep"
         await self._client.call(path, request, api_pb2.ConfirmPolicyStepResponse, POLICY_TIMEOUT_SECONDS, changes=True)
 
+    async def report_adoption(self, request: api_pb2.ReportAdoptionRequest) -> None:
+        """Report this node's progress in an adoption. Raises ``HasysError``."""
+        path = "/hasys.v1.Adoptions/Report"
+        await self._client.call(path, request, api_pb2.ReportAdoptionResponse, POLICY_TIMEOUT_SECONDS, changes=True)
+
     async def save_file(self, request: api_pb2.SaveFileRequest) -> None:
         """Save a file in the store. See :meth:`Client.save_file`."""
         await self._client.save_file(request)

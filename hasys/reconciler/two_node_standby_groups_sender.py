@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.kinds import Resource
 from hasys.api.schema.post_lease_stop_time import can_outlive_lease, unmount_deadline, watchdog_deadline
 from hasys.api.schema.protobuf_time_conversion import seconds
@@ -101,6 +102,7 @@ def takeover_epoch(group: pb.Group, node: str) -> int:
     """
     assignment, spec = group.status.assignment, group.spec
     is_automatic = spec.failover.mode == pb.Failover.Auto and not group.status.paused
-    should_run = not (assignment.stopped or group.metadata.HasField("deleting"))
+    is_managed = (phase := adoption_phase(group)) is None or phase.is_managed
+    should_run = is_managed and not (assignment.stopped or group.metadata.HasField("deleting"))
     is_standby = any(candidate.name == node for candidate in spec.nodes) and assignment.node not in ("", node)
     return max(assignment.epoch, assignment.previous_epoch) + 1 if is_automatic and should_run and is_standby else 0

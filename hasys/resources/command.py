@@ -47,7 +47,7 @@ class CommandDriver(Driver):
 
     async def adopt(self) -> bool:
         record = self._paths.load_record()
-        return record.get("command") == "done" and self._paths.is_record_current(record)
+        return self.context.is_adopting() or (record.get("command") == "done" and self._paths.is_record_current(record))
 
     def can_take_over(self, previous: Driver) -> bool:
         return isinstance(previous, CommandDriver) and previous._paths.fingerprint == self._paths.fingerprint
@@ -58,7 +58,9 @@ class CommandDriver(Driver):
             self._paths.save_record(command=record.get("command"))
 
     async def run(self) -> None:
-        if not await self.adopt():
+        if self.context.is_adopting():  # The other manager has run the command.
+            self._paths.save_record(command="done")
+        elif not await self.adopt():
             self.set_state(State.STARTING)
             await self.context.wait_for_permit()
             await self._paths.cgroup.destroy()

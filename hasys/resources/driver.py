@@ -163,6 +163,13 @@ class DriverContext:
     The optional ``took`` argument is the duration in seconds that the event measures.
     """
     get_supervision: Callable[[], Supervision] = lambda: Supervision.NORMAL
+    is_adopting: Callable[[], bool] = lambda: False
+    """Return whether the group is being taken over from another cluster manager (:mod:`hasys.model.adoption`).
+
+    The resource is then running already. :meth:`Driver.adopt` accepts it although hasys did not start it, and
+    :meth:`Driver.run` brings it under the fence without restarting it. If ``adopt`` returns False or the driver fails,
+    the adoption is rolled back through :meth:`Driver.detach`, and ``stop`` is never called.
+    """
 
 
 class Driver(ABC):
@@ -268,6 +275,15 @@ class Driver(ABC):
 
     def announce(self) -> None:
         """Announce the resource again if it runs here, because neighbors may have stale information. Do not block."""
+        return
+
+    async def detach(self) -> None:
+        """Undo what ties the resource to hasys and leave it running, so that another manager can continue with it.
+
+        ``run`` has been cancelled, or was never called on this driver. The call is made on every node of the group, and
+        is repeated if it raises :class:`TemporaryError` or the agent restarts. Afterwards the agent moves any processes
+        out of the group's cgroups, and deletes the runtime records.
+        """
         return
 
     @abstractmethod

@@ -6,6 +6,9 @@ from collections.abc import Callable, Container, Iterable
 from glob import glob
 from pathlib import Path
 
+from anyio import to_thread
+
+from hasys.linux.cgroup_migration import evacuate
 from hasys.linux.disks.device import Disk, number_of
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model.coded_messages import msg
@@ -80,6 +83,22 @@ class OrphanCleaner:
         self._records.delete_group_records(group)
         self._outputs.remove_group_files(group)
         return removed
+
+    async def abandon_group(self, group: str) -> None:
+        """Forget the group and leave its processes running outside its cgroups. May raise ``TemporaryError``."""
+        path = self._groups_dir / group
+        try:
+            await to_thread.run_sync(evacuate, path)
+        except OSError as error:
+            raise TemporaryError(
+                msg(
+                    "adoption.cannot_evacuate",
+                    "cannot move the processes out of {path}: {cause}",
+                    path=path,
+                    cause=error.strerror,
+                )
+            ) from None
+        self._records.delete_group_records(group)
 
     async def clean_deleted_resources(
         self, group: str, addresses: Iterable[str], mounts: Iterable[MountTarget], known: Container[str]

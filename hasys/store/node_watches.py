@@ -227,6 +227,7 @@ def _nodes_that_may_run_group(group: pb.Group) -> set[str]:
         assignment.previous_node,
         *(holder.node for holder in assignment.earlier),
         *(node.name for node in group.spec.nodes),
+        *group.status.adoption.completed,
     } - {""}
 
 

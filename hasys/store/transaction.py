@@ -202,6 +202,8 @@ class Transaction:
         elif ref.kind == "Group":
             new.group.ClearField("status")
             new.group.status.phase = "Stopped"
+            if desired.group.status.HasField("adoption"):  # No agent may ever see the group without it.
+                new.group.status.adoption.CopyFrom(desired.group.status.adoption)
             new.group.status.assignment.epoch = self.min_epoch
             new.group.status.resources_version = self._index
         elif ref.kind == "Cluster":

@@ -4297,6 +4297,112 @@ class ConfirmPolicyStepResponse(_message.Message):
 Global___ConfirmPolicyStepResponse: _TypeAlias = ConfirmPolicyStepResponse  # noqa: Y015
 
 @_typing.final
+class BeginAdoptionRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OBJECTS_FIELD_NUMBER: _builtins.int
+    ADOPTION_FIELD_NUMBER: _builtins.int
+    DRY_RUN_FIELD_NUMBER: _builtins.int
+    dry_run: _builtins.bool
+    @_builtins.property
+    def objects(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Object]:
+        """New groups with their resources and monitors, and any Fencing objects."""
+
+    @_builtins.property
+    def adoption(self) -> _objects_pb2.Adoption:
+        """Only product, id, holders, nodes and settings are used."""
+
+    def __init__(
+        self,
+        *,
+        objects: _abc.Iterable[_objects_pb2.Object] | None = ...,
+        adoption: _objects_pb2.Adoption | None = ...,
+        dry_run: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "dry_run", b"dry_run", "objects", b"objects"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BeginAdoptionRequest: _TypeAlias = BeginAdoptionRequest  # noqa: Y015
+
+@_typing.final
+class RevertAdoptionRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    DRY_RUN_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    dry_run: _builtins.bool
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        dry_run: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dry_run", b"dry_run", "id", b"id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RevertAdoptionRequest: _TypeAlias = RevertAdoptionRequest  # noqa: Y015
+
+@_typing.final
+class ReportAdoptionRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    ATTEMPT_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    id: _builtins.str
+    attempt: _builtins.int
+    """A report on another attempt is ignored."""
+    step: _builtins.str
+    """The phase that the node has worked on. Empty if it only waits for other nodes."""
+    error: _builtins.str
+    """Why the step failed. Empty if it is complete."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        id: _builtins.str = ...,
+        attempt: _builtins.int = ...,
+        step: _builtins.str = ...,
+        error: _builtins.str = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "codes", b"codes", "error", b"error", "id", b"id", "node", b"node", "step", b"step"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReportAdoptionRequest: _TypeAlias = ReportAdoptionRequest  # noqa: Y015
+
+@_typing.final
+class ReportAdoptionResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReportAdoptionResponse: _TypeAlias = ReportAdoptionResponse  # noqa: Y015
+
+@_typing.final
 class ChangeMemberResponse(_message.Message):
     """Returns the members after a membership change."""
 

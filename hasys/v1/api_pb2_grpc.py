@@ -498,6 +498,170 @@ class Resources:
             _registered_method=True)
 
 
+class AdoptionsStub:
+    """Takes running services over from other cluster managers, and hands them back.
+    """
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.Begin = channel.unary_unary(
+                '/hasys.v1.Adoptions/Begin',
+                request_serializer=hasys_dot_v1_dot_api__pb2.BeginAdoptionRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ApplyResponse.FromString,
+                _registered_method=True)
+        self.Revert = channel.unary_unary(
+                '/hasys.v1.Adoptions/Revert',
+                request_serializer=hasys_dot_v1_dot_api__pb2.RevertAdoptionRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_objects__pb2.Adoption.FromString,
+                _registered_method=True)
+        self.Report = channel.unary_unary(
+                '/hasys.v1.Adoptions/Report',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ReportAdoptionRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ReportAdoptionResponse.FromString,
+                _registered_method=True)
+
+
+class AdoptionsServicer:
+    """Takes running services over from other cluster managers, and hands them back.
+    """
+
+    def Begin(self, request, context):
+        """Creates groups for a service that another cluster manager runs, and begins to take the service over in place.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Revert(self, request, context):
+        """Begins to hand an adopted service back to its previous cluster manager.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Report(self, request, context):
+        """Reports a node's progress in an adoption. Agents call this.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_AdoptionsServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'Begin': grpc.unary_unary_rpc_method_handler(
+                    servicer.Begin,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.BeginAdoptionRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ApplyResponse.SerializeToString,
+            ),
+            'Revert': grpc.unary_unary_rpc_method_handler(
+                    servicer.Revert,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.RevertAdoptionRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_objects__pb2.Adoption.SerializeToString,
+            ),
+            'Report': grpc.unary_unary_rpc_method_handler(
+                    servicer.Report,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ReportAdoptionRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ReportAdoptionResponse.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'hasys.v1.Adoptions', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+    server.add_registered_method_handlers('hasys.v1.Adoptions', rpc_method_handlers)
+
+
+ # This class is part of an EXPERIMENTAL API.
+class Adoptions:
+    """Takes running services over from other cluster managers, and hands them back.
+    """
+
+    @staticmethod
+    def Begin(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Adoptions/Begin',
+            hasys_dot_v1_dot_api__pb2.BeginAdoptionRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ApplyResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Revert(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Adoptions/Revert',
+            hasys_dot_v1_dot_api__pb2.RevertAdoptionRequest.SerializeToString,
+            hasys_dot_v1_dot_objects__pb2.Adoption.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Report(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Adoptions/Report',
+            hasys_dot_v1_dot_api__pb2.ReportAdoptionRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ReportAdoptionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+
 class OperationsStub:
     """Creates and reads operations such as switchovers and drains.
     """

@@ -166,6 +166,61 @@ class ResourcesServicer(metaclass=_abc_1.ABCMeta):
 
 def add_ResourcesServicer_to_server(servicer: ResourcesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
+class AdoptionsStub:
+    """Takes running services over from other cluster managers, and hands them back."""
+
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> AdoptionsAsyncStub: ...
+    Begin: _grpc.UnaryUnaryMultiCallable[_api_pb2.BeginAdoptionRequest, _api_pb2.ApplyResponse]
+    """Creates groups for a service that another cluster manager runs, and begins to take the service over in place."""
+    Revert: _grpc.UnaryUnaryMultiCallable[_api_pb2.RevertAdoptionRequest, _objects_pb2.Adoption]
+    """Begins to hand an adopted service back to its previous cluster manager."""
+    Report: _grpc.UnaryUnaryMultiCallable[_api_pb2.ReportAdoptionRequest, _api_pb2.ReportAdoptionResponse]
+    """Reports a node's progress in an adoption. Agents call this."""
+
+@_typing.type_check_only
+class AdoptionsAsyncStub(AdoptionsStub):
+    """Takes running services over from other cluster managers, and hands them back."""
+
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    Begin: _aio.UnaryUnaryMultiCallable[_api_pb2.BeginAdoptionRequest, _api_pb2.ApplyResponse]  # type: ignore[assignment]
+    """Creates groups for a service that another cluster manager runs, and begins to take the service over in place."""
+    Revert: _aio.UnaryUnaryMultiCallable[_api_pb2.RevertAdoptionRequest, _objects_pb2.Adoption]  # type: ignore[assignment]
+    """Begins to hand an adopted service back to its previous cluster manager."""
+    Report: _aio.UnaryUnaryMultiCallable[_api_pb2.ReportAdoptionRequest, _api_pb2.ReportAdoptionResponse]  # type: ignore[assignment]
+    """Reports a node's progress in an adoption. Agents call this."""
+
+class AdoptionsServicer(metaclass=_abc_1.ABCMeta):
+    """Takes running services over from other cluster managers, and hands them back."""
+
+    @_abc_1.abstractmethod
+    def Begin(
+        self,
+        request: _api_pb2.BeginAdoptionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ApplyResponse, _abc.Awaitable[_api_pb2.ApplyResponse]]:
+        """Creates groups for a service that another cluster manager runs, and begins to take the service over in place."""
+
+    @_abc_1.abstractmethod
+    def Revert(
+        self,
+        request: _api_pb2.RevertAdoptionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_objects_pb2.Adoption, _abc.Awaitable[_objects_pb2.Adoption]]:
+        """Begins to hand an adopted service back to its previous cluster manager."""
+
+    @_abc_1.abstractmethod
+    def Report(
+        self,
+        request: _api_pb2.ReportAdoptionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ReportAdoptionResponse, _abc.Awaitable[_api_pb2.ReportAdoptionResponse]]:
+        """Reports a node's progress in an adoption. Agents call this."""
+
+def add_AdoptionsServicer_to_server(servicer: AdoptionsServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
+
 class OperationsStub:
     """Creates and reads operations such as switchovers and drains."""
 

@@ -445,6 +445,142 @@ class GroupPlacement(_message.Message):
 Global___GroupPlacement: _TypeAlias = GroupPlacement  # noqa: Y015
 
 @_typing.final
+class Adoption(_message.Message):
+    """The takeover of a running service from another cluster manager. All groups that came from it have the same record."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class HoldersEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class SettingsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class CompletedEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    PRODUCT_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    PHASE_FIELD_NUMBER: _builtins.int
+    SINCE_FIELD_NUMBER: _builtins.int
+    HOLDERS_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
+    SETTINGS_FIELD_NUMBER: _builtins.int
+    COMPLETED_FIELD_NUMBER: _builtins.int
+    ATTEMPT_FIELD_NUMBER: _builtins.int
+    FAILURE_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    product: _builtins.str
+    """keepalived, pacemaker or patroni."""
+    id: _builtins.str
+    """Identifies the adoption."""
+    phase: _builtins.str
+    """Part of the API contract: Pausing | TakingOver | Stopping | Adopted | Starting | Detaching | Resuming | Reverted"""
+    attempt: _builtins.int
+    """Increases whenever the direction changes."""
+    failure: _builtins.str
+    """Why the adoption or the last reversal was abandoned."""
+    obstacle: _builtins.str
+    """Why a step is being retried."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
+    @_builtins.property
+    def since(self) -> _timestamp_pb2.Timestamp:
+        """When the phase began."""
+
+    @_builtins.property
+    def holders(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """For each group, the node that ran it when the adoption or the reversal began."""
+
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The nodes on which the product is installed."""
+
+    @_builtins.property
+    def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """What hasys needs to know to stop and start the product."""
+
+    @_builtins.property
+    def completed(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """For each participating node, the last phase that it has completed."""
+
+    def __init__(
+        self,
+        *,
+        product: _builtins.str = ...,
+        id: _builtins.str = ...,
+        phase: _builtins.str = ...,
+        since: _timestamp_pb2.Timestamp | None = ...,
+        holders: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        nodes: _abc.Iterable[_builtins.str] | None = ...,
+        settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        completed: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        attempt: _builtins.int = ...,
+        failure: _builtins.str = ...,
+        obstacle: _builtins.str = ...,
+        codes: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "codes", b"codes", "completed", b"completed", "failure", b"failure", "holders", b"holders", "id", b"id", "nodes", b"nodes", "obstacle", b"obstacle", "phase", b"phase", "product", b"product", "settings", b"settings", "since", b"since"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Adoption: _TypeAlias = Adoption  # noqa: Y015
+
+@_typing.final
 class DrillSchedule(_message.Message):
     """Schedules automatic drills, which run on the best node that does not have the group."""
 
@@ -852,6 +988,7 @@ class GroupStatus(_message.Message):
     DRILL_FIELD_NUMBER: _builtins.int
     DESTINATION_FIELD_NUMBER: _builtins.int
     DESTINATION_UNTIL_FIELD_NUMBER: _builtins.int
+    ADOPTION_FIELD_NUMBER: _builtins.int
     COMPARISON_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     phase: _builtins.str
@@ -910,6 +1047,10 @@ class GroupStatus(_message.Message):
         """The most recent drill."""
 
     @_builtins.property
+    def adoption(self) -> Global___Adoption:
+        """Present if "hasys adopt" created the group."""
+
+    @_builtins.property
     def comparison(self) -> Global___Comparison:
         """How the nodes differ in what the group depends on. Absent if they do not."""
 
@@ -936,12 +1077,13 @@ class GroupStatus(_message.Message):
         drill: Global___DrillReport | None = ...,
         destination: _builtins.str = ...,
         destination_until: _builtins.int = ...,
+        adoption: Global___Adoption | None = ...,
         comparison: Global___Comparison | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "assignment", b"assignment", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "assignment", b"assignment", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

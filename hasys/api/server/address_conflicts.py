@@ -146,11 +146,13 @@ def check_address_conflicts(
 
 
 def _newly_assigned_vips(objects: Iterable[pb.Object], machine: ClusterStateMachine) -> Iterator[tuple[Ref, str, str]]:
-    """Yield the virtual IPs that this input brings to a node for the first time."""
+    """Yield the virtual IPs that this input brings to a node for the first time. An adopted one is there already."""
+    objects = list(objects)
+    adopted = {obj.group.metadata.name for obj in objects if obj.group.status.HasField("adoption")}
     for obj in objects:
         ref = ref_of(obj)
         old = machine.get(ref)
-        if ref.kind == "VirtualIP" and old is None:
+        if ref.kind == "VirtualIP" and old is None and ref.group not in adopted:
             yield ref, "spec.address", strip_prefix_length(obj.virtual_ip.spec.address)
         elif ref.kind == "Group" and old is not None:
             if {n.name for n in obj.group.spec.nodes} <= {n.name for n in old.group.spec.nodes}:

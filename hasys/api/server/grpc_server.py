@@ -30,6 +30,7 @@ from hasys.api.client.impersonation import ON_BEHALF_KEY, REQUESTER_KEY
 from hasys.api.client.tls import SERVER_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import to_status
 from hasys.api.schema.kinds import Ref
+from hasys.api.server.adoptions_service import AdoptionsService
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
 from hasys.api.server.differences_service import DifferencesService
@@ -134,6 +135,7 @@ class ApiServer:
         )
         services = {
             "Resources": resources,
+            "Adoptions": AdoptionsService(machine, writer, resources),
             "Operations": OperationsService(machine, writer),
             "Status": self._status,
             "Differences": DifferencesService(machine, writer, config.lease_secret),

@@ -19,6 +19,7 @@ from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_
 from hasys.api.schema.resource_claims import exclude_blocked_objects, find_blocking_resources, find_replaced
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.address_conflicts import check_address_conflicts, infer_interfaces, nodes_missing_interface_report
+from hasys.api.server.adoption_locks import require_changeable
 from hasys.api.server.agent_reports import MAX_AGE_SECONDS, ReportContext, plan_report_mutations
 from hasys.api.server.call_context import CallContext, CommandWriter, committed_version_or_raise
 from hasys.api.server.config_audit_events import audit_event_mutations, has_same_spec
@@ -167,8 +168,10 @@ class ResourcesService:
         return obj
 
     # ------------------------------------------------------------ apply and delete
-    async def apply(self, request: api_pb2.ApplyRequest, call: CallContext) -> api_pb2.ApplyResponse:
-        """Store all objects or none.
+    async def apply(
+        self, request: api_pb2.ApplyRequest, call: CallContext, adoption: pb.Adoption | None = None
+    ) -> api_pb2.ApplyResponse:
+        """Store all objects or none. With ``adoption``, the groups are new and get that record.
 
         Raise ``Invalid`` with all faults, or ``Conflict`` if an object names a resource version that has changed.
         """
@@ -185,6 +188,11 @@ class ResourcesService:
         if (version := self._already_applied_version(call)) is not None:
             return self._rebuild_apply_response(request, version)
         for obj in request.objects:
+            require_changeable(ref_of(obj), self._machine)
+            if obj.HasField("group") and adoption is not None:
+                obj.group.status.adoption.CopyFrom(adoption)
+            elif obj.group.status.HasField("adoption"):
+                obj.group.status.ClearField("adoption")
             keep_stored_content(obj, self._machine)
             fill_defaults(obj)
             if (resource := unwrap_resource(obj)) is not None:
@@ -348,6 +356,7 @@ class ResourcesService:
             )
         if unwrap(old).metadata.HasField("deleting"):
             return api_pb2.DeleteResponse(resource_version=self._machine.revision)
+        require_changeable(ref, self._machine, is_deletion=True)
         faults = check_deletion(ref, self._machine)
         if faults:
             raise Invalid(faults)
@@ -371,7 +380,7 @@ class ResourcesService:
             version = await self._writer.write(call, mutations, part=part)
             return api_pb2.ReportResponse(resource_version=version, refused=refused)
 
-        response = await _retry_write_on_errors(write, Conflict, NotFound)
+        response = await retry_write_on_errors(write, Conflict, NotFound)
         response.pause = self._machine.count("Node") // MAX_REPORTS_PER_SECOND
         return response
 
@@ -396,7 +405,7 @@ class ResourcesService:
             await self._writer.write(call, mutations, part=part)
             return record
 
-        return await _retry_write_on_errors(write, Conflict)
+        return await retry_write_on_errors(write, Conflict)
 
     async def change_copy_set(
         self, request: api_pb2.ChangeCopySetRequest, call: CallContext
@@ -417,7 +426,7 @@ class ResourcesService:
                 await self._writer.write(call, [mutation], part=part)
             return response
 
-        return await _retry_write_on_errors(write, Conflict)
+        return await retry_write_on_errors(write, Conflict)
 
     async def confirm_policy_step(
         self, request: api_pb2.ConfirmPolicyStepRequest, call: CallContext
@@ -433,7 +442,7 @@ class ResourcesService:
                 await self._writer.write(call, [cluster_policy.write_record(self._machine, updated)], part=part)
             return api_pb2.ConfirmPolicyStepResponse()
 
-        return await _retry_write_on_errors(write, Conflict)
+        return await retry_write_on_errors(write, Conflict)
 
     async def save_file(self, request: api_pb2.SaveFileRequest, call: CallContext) -> api_pb2.SaveFileResponse:
         """Store the content of a ConfigFile that was edited on the node that runs its group."""
@@ -450,7 +459,7 @@ class ResourcesService:
             written = await self._writer.write(call, [*mutations, *audit_events], part=part)
             return api_pb2.SaveFileResponse(resource_version=written)
 
-        return await _retry_write_on_errors(write, Conflict)
+        return await retry_write_on_errors(write, Conflict)
 
     def _discard_outdated_statuses(self, request: api_pb2.ReportRequest) -> None:
         """Remove the statuses from a report that a newer one has overtaken, as can happen when a partition ends.
@@ -478,7 +487,7 @@ class ResourcesService:
         return ReportContext(self._writer.name, delay)
 
 
-async def _retry_write_on_errors(
+async def retry_write_on_errors(
     write: Callable[[int], Awaitable[_ResponseT]], *retryable: type[HasysError]
 ) -> _ResponseT:
     """Call ``write`` with the attempt number, and retry on the given errors.

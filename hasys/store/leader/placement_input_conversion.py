@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from hasys.api.schema import differences
+from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
@@ -14,6 +15,7 @@ from hasys.api.schema.virtual_ip_interfaces import monitored_interface_on
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
+from hasys.model.adoption import GroupAdoption
 from hasys.model.coded_messages import msg, restore_codes
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.log_format import escape_to_one_line
@@ -109,8 +111,14 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         },
         differences=(summaries := differences.summarize(differences.evaluate(group))),
         compared_with=differences.reference_node(group) if summaries else "",
+        adoption=_adoption_of(group),
         **_directory_fields(members, {node.name for node in spec.nodes}),
     )
+
+
+def _adoption_of(group: pb.Group) -> GroupAdoption | None:
+    phase, record = adoption_phase(group), group.status.adoption
+    return None if phase is None else GroupAdoption(record.product, phase, record.holders.get(group.metadata.name, ""))
 
 
 def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseReplica]:

@@ -23,7 +23,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
         "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/group_teardown.py",
-        "reconciler/virtual_ip_index.py",
+        "reconciler/virtual_ip_index.py", "reconciler/group_detachment.py", "adoption/",
         # An address must not be saved in a network profile.
         "node/doctor/saved_virtual_ips.py",
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.

@@ -1,0 +1,76 @@
+"""Control the systemd units of another product. The functions block, and raise ``Refused`` on failure.
+
+A unit is kept off by a drop-in and is not disabled, so a reversal restores exactly what the user had configured.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from hasys.adoption import commands
+from hasys.linux import cgroup
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.util.files import replace_file
+
+UNIT_DIR = Path("/etc/systemd/system")
+DROP_IN_NAME = "zz-hasys-adopted.conf"
+_DROP_IN = """\
+# hasys has taken over the service that this unit managed, and the two must not run together.
+# 'hasys adopt {product} --revert' hands the service back and removes this file.
+[Unit]
+ConditionPathExists=!{path}
+
+[Service]
+Restart=no
+KillMode=process
+"""
+
+
+def show(unit: str, *names: str) -> dict[str, str]:
+    """Return properties of a unit."""
+    _, output = commands.run(["systemctl", "show", f"--property={','.join(names)}", "--", unit])
+    return {name: value for name, _, value in (line.partition("=") for line in output.splitlines())}
+
+
+def is_active(unit: str) -> bool:
+    """Return whether the unit is running, starting or stopping."""
+    return show(unit, "ActiveState").get("ActiveState", "inactive") not in ("inactive", "failed")
+
+
+def processes(unit: str) -> list[int]:
+    """Return the processes in the unit's cgroup."""
+    path, root = show(unit, "ControlGroup").get("ControlGroup", ""), cgroup.mount_point()
+    return cgroup.processes(f"{root}{path}") if path and root is not None else []
+
+
+def block(unit: str, product: str) -> None:
+    """Keep the unit from starting again, also at boot. A stop then signals only its main process."""
+    path = _drop_in_path(unit)
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        replace_file(path, _DROP_IN.format(product=product, path=path).encode(), mode=0o644)
+    except OSError as error:
+        raise _cannot_change(path, error) from None
+    commands.run(["systemctl", "daemon-reload"])
+
+
+def unblock(unit: str) -> None:
+    """Undo :func:`block`."""
+    path = _drop_in_path(unit)
+    try:
+        path.unlink(missing_ok=True)
+    except OSError as error:
+        raise _cannot_change(path, error) from None
+    with suppress(OSError):  # The user has other drop-ins.
+        path.parent.rmdir()
+    commands.run(["systemctl", "daemon-reload"])
+
+
+def _drop_in_path(unit: str) -> Path:
+    return UNIT_DIR / f"{unit if unit.endswith('.service') else unit + '.service'}.d" / DROP_IN_NAME
+
+
+def _cannot_change(path: Path, error: OSError) -> Refused:
+    return Refused(msg("adoption.cannot_change", "cannot change {path}: {cause}", path=path, cause=error.strerror))
