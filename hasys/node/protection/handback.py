@@ -19,7 +19,7 @@ from hasys.node.protection.programs import show_unit, systemctl
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
-from hasys.resources.systemd_unit.drop_in_removal import remove_drop_in
+from hasys.resources.systemd_unit.driver import remove_drop_in
 from hasys.resources.systemd_unit.systemctl import Systemctl, UnitStatus
 
 RELEASE_TIMEOUT_SECONDS = 120.0

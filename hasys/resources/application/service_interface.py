@@ -142,6 +142,18 @@ class Service(ABC):
     async def adopt(self) -> bool:
         """Return whether the service is already running under this epoch, from before this agent started."""
 
+    async def is_running_unrecorded(self) -> bool:
+        """Return whether the service runs although hasys did not start it. Nothing is changed."""
+        return False
+
+    async def take_in_place(self) -> None:
+        """Record a service for which :meth:`is_running_unrecorded` holds as started, and bring it under the fence."""
+        raise NotImplementedError
+
+    async def detach(self) -> None:
+        """Undo what ties the service to hasys, and leave it running."""
+        return
+
     def take_over(self, previous: Service) -> None:
         """Continue with the processes of ``previous``, which has the same commands."""
         self.started_at = previous.started_at

@@ -93,7 +93,12 @@ class SupervisedDriver(Driver):
         return tuple(CgroupTarget(path) for path in (str(cgroup.path), *cgroup.external_paths))
 
     async def adopt(self) -> bool:
-        return await self._service.adopt()
+        return await self._service.adopt() or (
+            self.context.is_adopting() and await self._service.is_running_unrecorded()
+        )
+
+    async def detach(self) -> None:
+        await self._service.detach()
 
     async def warm_up(self) -> None:
         await self._service.warm_up()
@@ -124,7 +129,21 @@ class SupervisedDriver(Driver):
             await self.migrator.migrate(move)
 
     async def run(self) -> None:
+        if self.context.is_adopting() and not await self._service.adopt() and (error := await self._take_in_place()):
+            self.set_state(State.FAILED, error)
+            return
         await (self.migrator.supervise_until_migration(self._supervise) if self.migrator else self._supervise())
+
+    async def _take_in_place(self) -> str:
+        """Take over the service from another cluster manager. Return why that is not possible, or ""."""
+        try:
+            if not await self._service.is_running_unrecorded():
+                return msg("application.not_running", "the service is not running")
+            await self.context.wait_for_permit()
+            await self._service.take_in_place()
+        except HasysError as e:
+            return str(e)
+        return ""
 
     async def _supervise(self) -> None:
         self._policy.used = 0

@@ -121,6 +121,38 @@ class SystemdService(Service):
         except TemporaryError:  # No process is left that could be stopped.
             return False
 
+    async def is_running_unrecorded(self) -> bool:
+        if self._systemctl.availability_error():
+            return False
+        try:
+            return (await self._query_unit(START_QUERY_TIMEOUT_SECONDS)).is_active
+        except TemporaryError:
+            return False
+
+    async def take_in_place(self) -> None:
+        async with self._drop_in_lock:
+            status = await self._query_startable_unit()
+            await self._record_unit_cgroup(status)
+            if error := await self._unfenceable_reason(status):
+                raise PermanentError(error)
+            await self._context.wait_for_permit()  # The guard now knows the unit's cgroup.
+            self._needs_reload |= not _has_loaded_drop_in(status)
+            await self._install_drop_in(status)
+        self._save_unit_record(status)
+
+    async def detach(self) -> None:
+        if self._systemctl.availability_error():
+            return
+        async with self._drop_in_lock:
+            status = await self._query_unit(START_QUERY_TIMEOUT_SECONDS)
+            directory = self._systemctl.runtime_dir / f"{status['Id'] or self._unit}.d"
+            try:
+                remove_drop_in(directory)
+            except OSError as e:
+                raise TemporaryError(f"{directory}: {e.strerror}") from None
+            # The reload is unconditional, because an earlier agent may have died after it removed the files.
+            await self._reload_systemd()
+
     def take_over(self, previous: Service) -> None:
         super().take_over(previous)
         self.paths = replace(self.paths, cgroup=previous.paths.cgroup)
@@ -149,9 +181,7 @@ class SystemdService(Service):
     async def start(self) -> None:
         async with self._drop_in_lock:
             status = await self._query_startable_unit()
-            self._needs_reload |= not any(
-                path.endswith(f".d/{unit_checks_and_drop_in.DROP_IN_NAME}") for path in status.get_list("DropInPaths")
-            )
+            self._needs_reload |= not _has_loaded_drop_in(status)
             if await self._install_drop_in(status):
                 status = await self._query_unit(START_QUERY_TIMEOUT_SECONDS)
         if self._has_moved and status.is_active_or_pending and not self.paths.load_record():
@@ -259,11 +289,14 @@ class SystemdService(Service):
             legacy.unlink(missing_ok=True)
         except OSError as e:
             raise PermanentError(f"{file}: {e.strerror}") from None
+        await self._reload_systemd()
+        return True
+
+    async def _reload_systemd(self) -> None:
         code, output = await self._systemctl.call("daemon-reload", timeout=RELOAD_TIMEOUT_SECONDS)
         if code:
             raise TemporaryError(f"systemctl daemon-reload: {output}")
         self._needs_reload = False
-        return True
 
     async def _record_unit_cgroup(self, status: UnitStatus) -> None:
         """Record the unit's cgroup. If it has changed, notify the reconciler so that the guard's plan is updated."""
@@ -462,6 +495,18 @@ async def preflight_error(unit: str, systemctl: Systemctl) -> str:
     if error := systemctl.availability_error():
         return error
     return _find_obstacle(unit, (await systemctl.show(unit))[0], systemctl)
+
+
+def remove_drop_in(directory: Path) -> None:
+    """Remove the files of hasys from the drop-in directory of a unit. The caller must reload systemd."""
+    for name in (unit_checks_and_drop_in.DROP_IN_NAME, LEGACY_DROP_IN, START_LINK):
+        (directory / name).unlink(missing_ok=True)
+    with contextlib.suppress(OSError):  # The directory is missing, or has other drop-ins.
+        directory.rmdir()
+
+
+def _has_loaded_drop_in(status: UnitStatus) -> bool:
+    return any(path.endswith(f".d/{unit_checks_and_drop_in.DROP_IN_NAME}") for path in status.get_list("DropInPaths"))
 
 
 def _find_obstacle(unit: str, status: UnitStatus, systemctl: Systemctl) -> str:

@@ -4,23 +4,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection
-from contextlib import suppress
 from pathlib import Path
 
 from hasys.resources.driver import TemporaryError
-from hasys.resources.systemd_unit.driver import LEGACY_DROP_IN, START_LINK
+from hasys.resources.systemd_unit.driver import START_LINK, remove_drop_in
 from hasys.resources.systemd_unit.systemctl import RELOAD_TIMEOUT_SECONDS, Systemctl
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 
 log = logging.getLogger(__name__)
-
-
-def remove_drop_in(directory: Path) -> None:
-    """Remove the files of hasys from the drop-in directory of a unit. The caller must reload systemd."""
-    for name in (DROP_IN_NAME, LEGACY_DROP_IN, START_LINK):
-        (directory / name).unlink(missing_ok=True)
-    with suppress(OSError):  # The directory is missing, or has other drop-ins.
-        directory.rmdir()
 
 
 async def remove_unused_drop_ins(systemctl: Systemctl, group: str, units: Collection[str]) -> None:

@@ -116,12 +116,14 @@ class UnitHarness:
         self.permit_requests: list[tuple[object, ...]] = []
         instance = ResourceInstance("n1", "web", "unit", 1)
         self.supervision = Supervision.NORMAL
+        self.is_adopting = False
         context = DriverContext(
             instance,
             self._wait_for_permit,
             lambda: None,
             lambda reason, cause: self.events.append(reason),
             lambda: self.supervision,
+            is_adopting=lambda: self.is_adopting,
         )
         helpers, records = Cgroup(directory / "helpers"), RuntimeRecords(directory / "r")
         paths = ServicePaths(instance, Cgroup(directory / "own"), helpers, records, OutputFiles(directory / "o"))
@@ -402,3 +404,42 @@ async def test_warm_up_does_not_unblock_a_fenced_unit(tmp_path: Path) -> None:
     link.symlink_to(tmp_path / "dead-agent")
     await harness.driver.warm_up()
     assert (harness.systemd.log, link.readlink()) == ([], tmp_path / "dead-agent")
+
+
+async def test_unit_of_another_manager_is_taken_and_handed_back_without_a_restart(tmp_path: Path) -> None:
+    harness = UnitHarness(tmp_path)
+    harness.systemd.properties["Slice"] = "db.slice"
+    harness.systemd.set_unit_state("active", "running")
+    assert not await harness.driver.adopt()
+    harness.is_adopting = True
+    assert await harness.driver.adopt()
+    assert not harness.systemd.log
+    with anyio.move_on_after(10):
+        await harness.driver.run()
+    assert harness.condition == (State.RUNNING, "")
+    assert harness.permit_requests[-1] == (CgroupTarget(str(harness.systemd.cgroups / "db.slice" / UNIT)),)
+    assert harness.systemd.properties["Restart"] == "no"
+
+    harness.is_adopting = False
+    assert await harness.create_driver().adopt()
+    await harness.create_driver().detach()
+    assert not harness.systemd.drop_in.parent.exists()
+    assert harness.systemd.log == ["daemon-reload", "daemon-reload"]
+
+
+@pytest.mark.parametrize(
+    ("properties", "code"),
+    [
+        ({"ActiveState": "inactive"}, "application.not_running"),
+        ({"UnitFileState": "enabled"}, "systemd_unit.enabled_at_boot"),
+    ],
+)
+async def test_failed_adoption_leaves_the_unit_alone(tmp_path: Path, properties: dict[str, str], code: str) -> None:
+    harness = UnitHarness(tmp_path)
+    harness.systemd.set_unit_state("active", "running")
+    harness.systemd.properties |= properties
+    harness.is_adopting = True
+    await harness.driver.run()
+    assert harness.condition[0] is State.FAILED
+    assert has_message(harness.condition[1], code)
+    assert not harness.systemd.log
