@@ -496,6 +496,7 @@ async def test_daemon_of_another_manager_is_taken_only_if_a_fence_reaches_it(
             async with running(driver):
                 assert driver.condition.state is (State.RUNNING if is_in_reach else State.FAILED)
             assert await application.create_application_driver(context, spec, paths).adopt() == is_in_reach
-            assert daemon.returncode is None and not (harness.directory / "started").exists()
+            assert daemon.returncode is None
+            assert not (harness.directory / "started").exists()
         finally:
             daemon.kill()
