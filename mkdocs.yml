@@ -105,6 +105,7 @@ nav:
           - guides/drbd.md
           - guides/shared-disk.md
           - guides/manifests.md
+          - guides/ocf-agents.md
           - guides/write-a-module.md
           - guides/monitors.md
           - guides/failover-policies.md

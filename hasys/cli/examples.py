@@ -53,6 +53,8 @@ EXAMPLES: dict[str, list[str]] = {
         "hasys import hasys-v5 hasys_variable_opt.sh --node n1 --node n2 --group erp --cluster shop > erp.yaml"
     ],
     "try": ["hasys try page", "hasys try -f page.yaml --node n2"],
+    "ocf agents": ["hasys ocf agents"],
+    "ocf describe": ["hasys ocf describe Filesystem", "hasys ocf describe ocf:heartbeat:nginx -o yaml"],
     "top": ["hasys top"],
     "menu": ["hasys menu"],
     "get": ["hasys get groups", "hasys get resources -g web", "hasys get app/web-app -o yaml"],

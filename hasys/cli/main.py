@@ -113,6 +113,9 @@ COMMANDS = {
         msg("help_summary.try", "Run a monitor once and show the result."),
         _CONFIGURE,
     ),
+    "ocf": LazyCommand(
+        "hasys.cli.commands.ocf", "ocf", msg("help_summary.ocf", "List and describe OCF resource agents."), _CONFIGURE
+    ),
     "top": LazyCommand(
         "hasys.cli.top.command",
         "top",

@@ -18,7 +18,10 @@ from hasys.v1 import api_pb2
 
 log = logging.getLogger("hasys.manager")
 
-READ_ONLY_METHODS = frozenset(("Get", "List", "Ask", "Inventory", "Describe", "TryMonitor", "ListMembers", "ReadFile"))
+READ_ONLY_METHODS = frozenset((
+    "Get", "List", "Ask", "Inventory", "Describe", "TryMonitor", "ListMembers", "ReadFile", "ListOcfAgents",
+    "DescribeOcfAgent",
+))  # fmt: skip
 """The methods that change nothing, so they can be retried without a request ID."""
 
 

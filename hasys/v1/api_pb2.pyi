@@ -4048,6 +4048,221 @@ class TryMonitorResponse(_message.Message):
 Global___TryMonitorResponse: _TypeAlias = TryMonitorResponse  # noqa: Y015
 
 @_typing.final
+class ListOcfAgentsRequest(_message.Message):
+    """Selects the node whose OCF resource agents are listed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    """If empty, the node that receives the call."""
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["node", b"node"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListOcfAgentsRequest: _TypeAlias = ListOcfAgentsRequest  # noqa: Y015
+
+@_typing.final
+class ListOcfAgentsResponse(_message.Message):
+    """Returns the OCF resource agents of a node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    AGENTS_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    @_builtins.property
+    def agents(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Sorted names, such as ocf:heartbeat:Filesystem."""
+
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        agents: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "node", b"node"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListOcfAgentsResponse: _TypeAlias = ListOcfAgentsResponse  # noqa: Y015
+
+@_typing.final
+class DescribeOcfAgentRequest(_message.Message):
+    """Selects an OCF resource agent on a node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    AGENT_FIELD_NUMBER: _builtins.int
+    CHECK_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    """If empty, the node that receives the call."""
+    agent: _builtins.str
+    """A name such as ocf:heartbeat:Filesystem."""
+    @_builtins.property
+    def check(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.OcfResource]:
+        """Resources to check against the metadata. They need not be stored."""
+
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        agent: _builtins.str = ...,
+        check: _abc.Iterable[_objects_pb2.OcfResource] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "check", b"check", "node", b"node"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeOcfAgentRequest: _TypeAlias = DescribeOcfAgentRequest  # noqa: Y015
+
+@_typing.final
+class DescribeOcfAgentResponse(_message.Message):
+    """Returns the metadata of an OCF resource agent. Its texts are the agent's own, and are not translated."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    AGENT_FIELD_NUMBER: _builtins.int
+    SUMMARY_FIELD_NUMBER: _builtins.int
+    DESCRIPTION_FIELD_NUMBER: _builtins.int
+    PARAMETERS_FIELD_NUMBER: _builtins.int
+    ACTIONS_FIELD_NUMBER: _builtins.int
+    FAULTS_FIELD_NUMBER: _builtins.int
+    WARNINGS_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    agent: _builtins.str
+    summary: _builtins.str
+    description: _builtins.str
+    @_builtins.property
+    def parameters(self) -> _containers.RepeatedCompositeFieldContainer[Global___OcfAgentParameter]: ...
+    @_builtins.property
+    def actions(self) -> _containers.RepeatedCompositeFieldContainer[Global___OcfAgentAction]: ...
+    @_builtins.property
+    def faults(self) -> _containers.RepeatedCompositeFieldContainer[Global___Fault]:
+        """The errors in the resources of `check`. A secret file is not read."""
+
+    @_builtins.property
+    def warnings(self) -> _containers.RepeatedCompositeFieldContainer[Global___Fault]:
+        """The parameters of those resources that work but should change."""
+
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        agent: _builtins.str = ...,
+        summary: _builtins.str = ...,
+        description: _builtins.str = ...,
+        parameters: _abc.Iterable[Global___OcfAgentParameter] | None = ...,
+        actions: _abc.Iterable[Global___OcfAgentAction] | None = ...,
+        faults: _abc.Iterable[Global___Fault] | None = ...,
+        warnings: _abc.Iterable[Global___Fault] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["actions", b"actions", "agent", b"agent", "description", b"description", "faults", b"faults", "node", b"node", "parameters", b"parameters", "summary", b"summary", "warnings", b"warnings"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeOcfAgentResponse: _TypeAlias = DescribeOcfAgentResponse  # noqa: Y015
+
+@_typing.final
+class OcfAgentParameter(_message.Message):
+    """Describes one parameter of an OCF resource agent."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    TYPE_FIELD_NUMBER: _builtins.int
+    REQUIRED_FIELD_NUMBER: _builtins.int
+    DEFAULT_VALUE_FIELD_NUMBER: _builtins.int
+    SUMMARY_FIELD_NUMBER: _builtins.int
+    DESCRIPTION_FIELD_NUMBER: _builtins.int
+    CHOICES_FIELD_NUMBER: _builtins.int
+    DEPRECATED_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    type: _builtins.str
+    """string | integer | boolean | select, or another type that the agent declares."""
+    required: _builtins.bool
+    """A resource must set the parameter. False if it has a default."""
+    default_value: _builtins.str
+    summary: _builtins.str
+    description: _builtins.str
+    deprecated: _builtins.bool
+    @_builtins.property
+    def choices(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The values that a parameter of type select allows."""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        type: _builtins.str = ...,
+        required: _builtins.bool = ...,
+        default_value: _builtins.str = ...,
+        summary: _builtins.str = ...,
+        description: _builtins.str = ...,
+        choices: _abc.Iterable[_builtins.str] | None = ...,
+        deprecated: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["choices", b"choices", "default_value", b"default_value", "deprecated", b"deprecated", "description", b"description", "name", b"name", "required", b"required", "summary", b"summary", "type", b"type"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OcfAgentParameter: _TypeAlias = OcfAgentParameter  # noqa: Y015
+
+@_typing.final
+class OcfAgentAction(_message.Message):
+    """Describes one action of an OCF resource agent, with the values that the agent recommends."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    TIMEOUT_FIELD_NUMBER: _builtins.int
+    INTERVAL_FIELD_NUMBER: _builtins.int
+    ROLE_FIELD_NUMBER: _builtins.int
+    DEPTH_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    role: _builtins.str
+    """If empty, the action applies to every role."""
+    depth: _builtins.int
+    """The check level of a monitor action."""
+    @_builtins.property
+    def timeout(self) -> _duration_pb2.Duration: ...
+    @_builtins.property
+    def interval(self) -> _duration_pb2.Duration: ...
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        timeout: _duration_pb2.Duration | None = ...,
+        interval: _duration_pb2.Duration | None = ...,
+        role: _builtins.str = ...,
+        depth: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["interval", b"interval", "timeout", b"timeout"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["depth", b"depth", "interval", b"interval", "name", b"name", "role", b"role", "timeout", b"timeout"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OcfAgentAction: _TypeAlias = OcfAgentAction  # noqa: Y015
+
+@_typing.final
 class ListMembersRequest(_message.Message):
     """---------------------------------------------------------------- Maintenance
 

@@ -1222,6 +1222,16 @@ class NodesStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.DescribeNodeRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.DescribeNodeResponse.FromString,
                 _registered_method=True)
+        self.ListOcfAgents = channel.unary_unary(
+                '/hasys.v1.Nodes/ListOcfAgents',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ListOcfAgentsRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ListOcfAgentsResponse.FromString,
+                _registered_method=True)
+        self.DescribeOcfAgent = channel.unary_unary(
+                '/hasys.v1.Nodes/DescribeOcfAgent',
+                request_serializer=hasys_dot_v1_dot_api__pb2.DescribeOcfAgentRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.DescribeOcfAgentResponse.FromString,
+                _registered_method=True)
 
 
 class NodesServicer:
@@ -1265,6 +1275,21 @@ class NodesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListOcfAgents(self, request, context):
+        """Lists the OCF resource agents that are installed on the machine. It runs none of them.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeOcfAgent(self, request, context):
+        """Returns the metadata of an installed OCF resource agent, and checks resources against it. It runs only the agent's
+        `meta-data` action, which receives no parameters.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_NodesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -1292,6 +1317,16 @@ def add_NodesServicer_to_server(servicer, server):
                     servicer.Describe,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.DescribeNodeRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.DescribeNodeResponse.SerializeToString,
+            ),
+            'ListOcfAgents': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListOcfAgents,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ListOcfAgentsRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ListOcfAgentsResponse.SerializeToString,
+            ),
+            'DescribeOcfAgent': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeOcfAgent,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.DescribeOcfAgentRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.DescribeOcfAgentResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -1431,6 +1466,60 @@ class Nodes:
             '/hasys.v1.Nodes/Describe',
             hasys_dot_v1_dot_api__pb2.DescribeNodeRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.DescribeNodeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListOcfAgents(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Nodes/ListOcfAgents',
+            hasys_dot_v1_dot_api__pb2.ListOcfAgentsRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ListOcfAgentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeOcfAgent(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Nodes/DescribeOcfAgent',
+            hasys_dot_v1_dot_api__pb2.DescribeOcfAgentRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.DescribeOcfAgentResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -426,6 +426,12 @@ class NodesStub:
     """
     Describe: _grpc.UnaryUnaryMultiCallable[_api_pb2.DescribeNodeRequest, _api_pb2.DescribeNodeResponse]
     """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
+    ListOcfAgents: _grpc.UnaryUnaryMultiCallable[_api_pb2.ListOcfAgentsRequest, _api_pb2.ListOcfAgentsResponse]
+    """Lists the OCF resource agents that are installed on the machine. It runs none of them."""
+    DescribeOcfAgent: _grpc.UnaryUnaryMultiCallable[_api_pb2.DescribeOcfAgentRequest, _api_pb2.DescribeOcfAgentResponse]
+    """Returns the metadata of an installed OCF resource agent, and checks resources against it. It runs only the agent's
+    `meta-data` action, which receives no parameters.
+    """
 
 @_typing.type_check_only
 class NodesAsyncStub(NodesStub):
@@ -446,6 +452,12 @@ class NodesAsyncStub(NodesStub):
     """
     Describe: _aio.UnaryUnaryMultiCallable[_api_pb2.DescribeNodeRequest, _api_pb2.DescribeNodeResponse]  # type: ignore[assignment]
     """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
+    ListOcfAgents: _aio.UnaryUnaryMultiCallable[_api_pb2.ListOcfAgentsRequest, _api_pb2.ListOcfAgentsResponse]  # type: ignore[assignment]
+    """Lists the OCF resource agents that are installed on the machine. It runs none of them."""
+    DescribeOcfAgent: _aio.UnaryUnaryMultiCallable[_api_pb2.DescribeOcfAgentRequest, _api_pb2.DescribeOcfAgentResponse]  # type: ignore[assignment]
+    """Returns the metadata of an installed OCF resource agent, and checks resources against it. It runs only the agent's
+    `meta-data` action, which receives no parameters.
+    """
 
 class NodesServicer(metaclass=_abc_1.ABCMeta):
     """Inspects one machine, with or without a leader. The store on that machine responds; other stores forward the call to
@@ -493,6 +505,24 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_api_pb2.DescribeNodeResponse, _abc.Awaitable[_api_pb2.DescribeNodeResponse]]:
         """Returns the machine's certificate dates, and the progress of the last `hasys rolling` that was started there."""
+
+    @_abc_1.abstractmethod
+    def ListOcfAgents(
+        self,
+        request: _api_pb2.ListOcfAgentsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ListOcfAgentsResponse, _abc.Awaitable[_api_pb2.ListOcfAgentsResponse]]:
+        """Lists the OCF resource agents that are installed on the machine. It runs none of them."""
+
+    @_abc_1.abstractmethod
+    def DescribeOcfAgent(
+        self,
+        request: _api_pb2.DescribeOcfAgentRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.DescribeOcfAgentResponse, _abc.Awaitable[_api_pb2.DescribeOcfAgentResponse]]:
+        """Returns the metadata of an installed OCF resource agent, and checks resources against it. It runs only the agent's
+        `meta-data` action, which receives no parameters.
+        """
 
 def add_NodesServicer_to_server(servicer: NodesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

@@ -323,6 +323,21 @@ class Client(ServerPool):
         request = api_pb2.TryMonitorRequest(node=node, group=group, name=name, spec=spec)
         return await self.call("/hasys.v1.Nodes/TryMonitor", request, api_pb2.TryMonitorResponse, timeout)
 
+    async def list_ocf_agents(self, node: str, *, timeout: float = INVENTORY_TIMEOUT) -> api_pb2.ListOcfAgentsResponse:
+        """List the OCF resource agents that are installed on a node."""
+        request = api_pb2.ListOcfAgentsRequest(node=node)
+        return await self.call("/hasys.v1.Nodes/ListOcfAgents", request, api_pb2.ListOcfAgentsResponse, timeout)
+
+    async def describe_ocf_agent(
+        self, node: str, agent: str, check: Sequence[pb.OcfResource] = (), *, timeout: float = INVENTORY_TIMEOUT
+    ) -> api_pb2.DescribeOcfAgentResponse:
+        """Return the metadata of an agent on a node, and the errors that it reveals in the resources of ``check``.
+
+        Raise ``NotFound`` if the node does not have the agent.
+        """
+        request = api_pb2.DescribeOcfAgentRequest(node=node, agent=agent, check=check)
+        return await self.call("/hasys.v1.Nodes/DescribeOcfAgent", request, api_pb2.DescribeOcfAgentResponse, timeout)
+
     async def get_ca(self, node: str, *, include_key: bool = False, timeout: float = TIMEOUT) -> api_pb2.GetCaResponse:
         """Return whether a node's machine has the CA key.
 

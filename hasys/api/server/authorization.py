@@ -261,7 +261,7 @@ class Authorizer:
                     yield FORCED, ("",)
             case api.WhatIfRequest():
                 yield "", (request.operation.group,)
-            case api.InventoryRequest():
+            case api.InventoryRequest() | api.ListOcfAgentsRequest() | api.DescribeOcfAgentRequest():
                 yield "", self._groups_eligible_for_node(request.node or self._writer.name)
             case api.SubmitTaskRequest():
                 yield AWAITING_APPROVAL if request.await_approval else "", ("",)

@@ -1,4 +1,4 @@
-"""The Nodes service, which returns a machine's inventory, one-off monitor results and the logs of its hasys processes.
+"""The Nodes service, which returns a machine's inventory and OCF agents, one-off monitor results and its logs.
 
 Each store answers for its own machine through a helper process, which can hang without harming the store. Calls for
 other machines are forwarded. No leader is needed, because these calls are used for troubleshooting.
@@ -10,7 +10,8 @@ import asyncio
 import contextlib
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from typing import Any
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, TypeVar
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -33,6 +34,10 @@ from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
+if sys.platform != "win32":
+    from hasys.api.server.ocf_agents import describe_agent
+    from hasys.ocf.agents import list_agents
+
 HELPER_COMMAND = (sys.executable, "-P", "-m", "hasys.node.diagnostics_helper")
 """The helper program that inspects the machine."""
 MAX_PATHS = 100
@@ -49,6 +54,8 @@ MAX_CONCURRENT_HELPERS = 2
 LOG_CHUNK_BYTES = 64 * 1024
 """The amount of log text read for one response."""
 
+_Result = TypeVar("_Result")
+
 
 class NodesService:
     """The handlers of the Nodes service for this machine."""
@@ -62,18 +69,13 @@ class NodesService:
         self._streams = streams
         self._machine = machine
         self._helper_slots = asyncio.Semaphore(MAX_CONCURRENT_HELPERS)
+        # An OCF agent that hangs must not occupy the threads that the rest of the store uses.
+        self._ocf_threads = ThreadPoolExecutor(MAX_CONCURRENT_HELPERS, "ocf-metadata")
 
     async def inventory(self, request: api.InventoryRequest, call: CallContext) -> api.InventoryResponse:
         """Return the machine's current inventory. Raise ``Refused`` if it cannot be collected in time."""
         call.caller.require_admin(msg("permission.inventory", "read node inventories"))
-        if self._is_shared:
-            raise Refused(
-                msg(
-                    "api.inventory_of_shared_witness",
-                    "{node} is a shared witness, which does not show its inventory to a cluster",
-                    node=self._config.name,
-                )
-            )
+        self._refuse_if_shared()
         invalid = [path for path in request.paths if not path.startswith("/") or "\0" in path]
         if invalid or len(request.paths) > MAX_PATHS:
             raise Invalid(
@@ -165,6 +167,51 @@ class NodesService:
         watched_group = self._machine.group(monitor.monitor.spec.group.name)
         groups = [pb.Object(group=entry) for entry in (group, watched_group) if entry is not None]
         return [monitor, *groups, *self._machine.members_of(request.group).values()]
+
+    async def list_ocf_agents(self, request: api.ListOcfAgentsRequest, call: CallContext) -> api.ListOcfAgentsResponse:
+        """Return the names of the OCF resource agents on this machine."""
+        agents = await self._inspect_ocf_agents(call, lambda: list_agents())
+        return api.ListOcfAgentsResponse(node=self._config.name, agents=agents)
+
+    async def describe_ocf_agent(
+        self, request: api.DescribeOcfAgentRequest, call: CallContext
+    ) -> api.DescribeOcfAgentResponse:
+        """Return the metadata of an OCF resource agent on this machine. Raise ``NotFound`` if it is not installed."""
+        return await self._inspect_ocf_agents(call, lambda: describe_agent(self._config.name, request))
+
+    async def _inspect_ocf_agents(self, call: CallContext, inspect: Callable[[], _Result]) -> _Result:
+        call.caller.require_admin(msg("permission.read_ocf_agents", "read the OCF agents of nodes"))
+        self._refuse_if_shared()
+        if IS_WINDOWS:
+            raise Refused(
+                msg(
+                    "api.ocf_agents_on_windows",
+                    "{node} runs on Windows, which has no OCF agents",
+                    node=self._config.name,
+                )
+            )
+        try:
+            async with asyncio.timeout(INVENTORY_TIMEOUT):
+                return await asyncio.get_running_loop().run_in_executor(self._ocf_threads, inspect)
+        except TimeoutError:
+            raise Refused(
+                msg(
+                    "api.ocf_agents_timed_out",
+                    "{node} could not read its OCF agents within {seconds:g} s",
+                    node=self._config.name,
+                    seconds=INVENTORY_TIMEOUT,
+                )
+            ) from None
+
+    def _refuse_if_shared(self) -> None:
+        if self._is_shared:
+            raise Refused(
+                msg(
+                    "api.inventory_of_shared_witness",
+                    "{node} is a shared witness, which does not show its inventory to a cluster",
+                    node=self._config.name,
+                )
+            )
 
     async def get_ca(self, request: api.GetCaRequest, call: CallContext) -> api.GetCaResponse:
         """Report whether this machine has the CA key, and return the key if the caller requests it.

@@ -76,6 +76,9 @@ AWAITING_APPROVAL = "for approval"
 _REQUEST_TASK = PermissionRule(
     Role.OPERATOR, Scope.ANY, NodeAccess.NO, msg("permission.request_tasks", "request tasks")
 )
+_READ_OCF_AGENTS = PermissionRule(
+    Role.EDITOR, Scope.ONE, NodeAccess.NO, msg("permission.read_ocf_agents", "read the OCF agents of nodes")
+)
 _CLUSTER_KINDS = ("Access", "Manager", "Cluster", "Fencing")
 """The kinds whose effect is not limited to a group."""
 
@@ -142,6 +145,8 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Nodes/Inventory", ""): PermissionRule(
         Role.EDITOR, Scope.ONE, NodeAccess.NO, msg("permission.inventory", "read node inventories")
     ),
+    ("Nodes/ListOcfAgents", ""): _READ_OCF_AGENTS,
+    ("Nodes/DescribeOcfAgent", ""): _READ_OCF_AGENTS,
     ("Nodes/TryMonitor", ""): _operation_rule(msg("permission.try_monitor", "test monitors"), node=NodeAccess.NO),
     ("Nodes/TryMonitor", UNSTORED_MONITOR): PermissionRule(
         Role.EDITOR,

@@ -269,6 +269,8 @@ _FILTERS: Mapping[type[Message], Callable[[ResponseFilter, Any], Message]] = {
     api.DifferencesResponse: _unfiltered,
     api.ListMembersResponse: _unfiltered,
     api.DescribeNodeResponse: _unfiltered,
+    api.ListOcfAgentsResponse: _unfiltered,
+    api.DescribeOcfAgentResponse: _unfiltered,
     api.InventoryResponse: _filter_inventory,
     api.TryMonitorResponse: _filter_try_monitor,
     # The Tasks service itself returns only the caller's own tasks.

@@ -27,6 +27,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests, delete_objects, fetch_stored_objects
 from hasys.workflows.conditional_apply import apply_if_unchanged
 from hasys.workflows.manifest_warnings import find_warnings
+from hasys.workflows.ocf_check import check_ocf_resources
 from hasys.workflows.program_check import find_missing_programs
 from hasys.workflows.wait import wait_until_running
 
@@ -52,7 +53,9 @@ from hasys.workflows.wait import wait_until_running
     "differ from it. With --prune, also delete its cluster settings that the input omits.",
 )  # fmt: skip
 @click.option(
-    "--check-programs", is_flag=True, help="Change nothing if a node lacks a program that a group in the input runs."
+    "--check-programs",
+    is_flag=True,
+    help="Change nothing if a node lacks a program or OCF agent that a group in the input runs.",
 )
 @click.option("--wait", is_flag=True, help="Wait until everything in the input is running.")
 @timeout_option("60s", "with --wait, and for another group to release an address or disk")
@@ -82,7 +85,15 @@ def apply(
         _validate_offline(manifests, output)
         return
     original = None if base is None else load(read_manifest_files([base])).objects if os.path.getsize(base) else []
-    request = ApplyRequest(manifests, dry_run=dry_run, prune=prune, wait=wait, timeout=timeout, base=original)
+    request = ApplyRequest(
+        manifests,
+        dry_run=dry_run,
+        prune=prune,
+        wait=wait,
+        timeout=timeout,
+        base=original,
+        requires_agents=check_programs,
+    )
     if check_programs and (
         missing := run_with_client(lambda cluster: find_missing_programs(cluster, manifests.objects, original or ()))
     ):
@@ -166,6 +177,8 @@ class ApplyRequest:
     timeout: float
     base: Sequence[pb.Object] | None = None
     """The objects that must still be stored unchanged, or None to apply unconditionally."""
+    requires_agents: bool = False
+    """Whether an OCF agent that is missing on only some nodes is an error."""
 
     async def run_with_text_output(self, cluster: ClusterClient) -> None:
         """Apply the manifests and print the result for each object as soon as it is known.
@@ -173,12 +186,13 @@ class ApplyRequest:
         With ``wait``, return only when all objects are running.
         """
         desired = self._desired_objects()
+        agent_warnings = await check_ocf_resources(cluster, self.manifests, requires_agents=self.requires_agents)
         before = await fetch_stored_objects(cluster, desired) if self.dry_run else {}
         async for ref, action in self._apply(cluster, dry_run=self.dry_run):
             click.echo(f"{ref} {action}{' (dry run)' if self.dry_run else ''}")
             if self.dry_run:
                 _print_diff(action, before.get(ref), desired.get(ref))
-        for line in find_warnings(self.manifests.objects):
+        for line in (*find_warnings(self.manifests.objects), *agent_warnings):
             warn(line)
         if self.wait and not self.dry_run:
             for line in await wait_until_running(cluster, desired, self.timeout):
@@ -188,10 +202,11 @@ class ApplyRequest:
         """Apply the manifests, then print one JSON object with the old and new version of every object."""
         actions = {ref: action async for ref, action in self._apply(cluster, dry_run=True)}
         before, desired = await fetch_stored_objects(cluster, actions), self._desired_objects()
+        agent_warnings = await check_ocf_resources(cluster, self.manifests, requires_agents=self.requires_agents)
         if not self.dry_run:
             actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
         changes = [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
-        warnings = [*find_warnings(self.manifests.objects)]
+        warnings = [*find_warnings(self.manifests.objects), *agent_warnings]
         if self.wait and not self.dry_run:  # Scripts reapply even while an operator has stopped a group.
             groups = (await cluster.list("Group")).objects
             stopped = {obj.group.metadata.name for obj in groups if obj.group.status.assignment.stopped}

@@ -25,6 +25,7 @@ from hasys.model.errors import Conflict, Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests, fetch_stored_objects
 from hasys.workflows.manifest_warnings import find_warnings
+from hasys.workflows.ocf_check import check_ocf_resources
 
 _MAX_ATTEMPTS = 5
 """How often the write is tried. A status report between the last read and the write also makes it fail."""
@@ -118,6 +119,8 @@ async def _apply_edited(cluster: ClusterClient, manifests: Manifests, original: 
     would report false conflicts. The write is therefore conditional on the version of a fresh read.
     """
     ref = ref_of(original)
+    for line in await check_ocf_resources(cluster, manifests):
+        warn(line)
     for attempt in range(1, _MAX_ATTEMPTS + 1):
         current = (await fetch_stored_objects(cluster, [ref])).get(ref)
         if (

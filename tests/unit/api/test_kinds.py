@@ -129,6 +129,9 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # The library of the OCF API reads the spec.
     "OcfResource": (
         "ocf/",
+        "api/client/__init__.py",
+        "api/server/ocf_agents.py",
+        "workflows/ocf_check.py",
     ),
     # 'hasys protect' proposes a command that routes UDP replies.
     "Command": ("cli/commands/protect/proposal.py",),
