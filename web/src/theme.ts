@@ -1,4 +1,4 @@
-import { createTheme, Menu, Modal } from '@mantine/core'
+import { createTheme, Drawer, Menu, Modal } from '@mantine/core'
 import i18next from 'i18next'
 
 export const theme = createTheme({
@@ -35,6 +35,7 @@ export const theme = createTheme({
       },
     },
     // The header of a dialog must not have the role of the page header.
+    Drawer: Drawer.extend({ defaultProps: { attributes: { header: { role: 'presentation' } } } }),
     Modal: Modal.extend({ defaultProps: { attributes: { header: { role: 'presentation' } } } }),
   },
 })

@@ -1,7 +1,7 @@
-// Form fields for any message of the schema. This module has no knowledge of specific kinds.
+// Form fields for any message of the schema.
 import type { DescMessage } from '@bufbuild/protobuf'
 import { Button, Input, Select, Switch } from '@mantine/core'
-import { useState } from 'react'
+import { type ComponentType, useState } from 'react'
 import { useI18n } from '../i18n/format'
 import { ListInput, MapInput, PerNodeInput } from './CollectionInputs'
 import { useForm } from './context'
@@ -9,6 +9,7 @@ import classes from './Fields.module.css'
 import { GroupNodesInput } from './GroupNodesInput'
 import { useFieldLabels } from './labels'
 import type { FieldData } from './manifests'
+import { OcfAgentInput, OcfParametersInput } from './OcfInputs'
 import { ScalarInput } from './ScalarInput'
 import { type Field, getFields, getUnions, isPerNode, type Union } from './schema'
 
@@ -28,10 +29,12 @@ const RARELY_USED = new Set([
   'bgp',
   'bothMayWrite',
   'checkInterval',
+  'checkLevel',
   'disableTickleAcks',
   'encoding',
   'env',
   'gates',
+  'instance',
   'joinLimit',
   'migration',
   'onStartFailure',
@@ -40,6 +43,7 @@ const RARELY_USED = new Set([
   'remoteSynchronous',
   'runsIn',
   'standby',
+  'timeouts',
   'timing',
   'virtualMAC',
   'wayIn',
@@ -137,7 +141,15 @@ interface FieldInputProps {
   onChange: (path: string, value: FieldData) => void
 }
 
+/** The fields whose inputs do not follow from the schema, by kind and path. */
+const SPECIAL_INPUTS: Record<string, ComponentType<FieldInputProps>> = {
+  'OcfResource spec.agent': OcfAgentInput,
+  'OcfResource spec.parameters': OcfParametersInput,
+}
+
 function FieldInput({ field, path, data, onChange }: FieldInputProps) {
+  const SpecialInput = SPECIAL_INPUTS[`${useForm().kind} ${path}`]
+  if (SpecialInput) return <SpecialInput field={field} path={path} data={data} onChange={onChange} />
   if (field.cardinality === 'map')
     return <MapInput field={field} path={path} data={data} onChange={onChange} />
   if (field.cardinality === 'list' && field.message)
@@ -154,7 +166,7 @@ function FieldInput({ field, path, data, onChange }: FieldInputProps) {
 function MessageList({ message, path, data = [], onChange }: FieldInputProps & { message: DescMessage }) {
   const { t } = useI18n()
   const { kind, faults } = useForm()
-  const { getLabel } = useFieldLabels()
+  const { getLabel, getDescription } = useFieldLabels()
   if (kind === 'Group' && path === 'spec.nodes') return <GroupNodesInput data={data} onChange={onChange} />
   return (
     <>
@@ -169,14 +181,23 @@ function MessageList({ message, path, data = [], onChange }: FieldInputProps & {
             variant="subtle"
             onClick={() => onChange(`${path}[${index}]`, undefined)}
           >
-            {t('settings.remove')}
+            {t('settings.removeItem', { name: `${getLabel(kind, path)} ${index + 1}` })}
           </Button>
         </fieldset>
       ))}
-      <Input.Wrapper label={data.length ? undefined : getLabel(kind, path)} error={faults.get(path)}>
+      <Input.Wrapper
+        label={data.length ? undefined : getLabel(kind, path)}
+        description={getDescription(kind, path)}
+        error={faults.get(path)}
+      >
         <div>
-          <Button variant="default" size="compact-sm" onClick={() => onChange(`${path}[${data.length}]`, {})}>
-            {t('settings.add')}
+          <Button
+            variant="default"
+            size="compact-sm"
+            mt={4}
+            onClick={() => onChange(`${path}[${data.length}]`, {})}
+          >
+            {t('settings.addItem', { name: getLabel(kind, path) })}
           </Button>
         </div>
       </Input.Wrapper>

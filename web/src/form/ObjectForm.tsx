@@ -7,6 +7,7 @@ import { FormContext } from './context'
 import type { Draft } from './draft'
 import { Fields } from './Fields'
 import type { Faults } from './faults'
+import { SINGLE_DEVICE_FIELDS, syncFencingLevels } from './fencing'
 import { getManifestKey, getValueAt, type Manifest, withValue } from './manifests'
 import { MAX_DISPLAY_NAME_LENGTH, withDisplayName } from './names'
 import { findField, getFields, RESTARTABLE_KINDS, SPECS, STEP_KINDS } from './schema'
@@ -59,9 +60,12 @@ export function ObjectForm({
   return (
     <FormContext.Provider
       value={{
+        cluster: draft.cluster,
         kind: manifest.kind,
+        spec: manifest.spec,
         faults: objectFaults,
-        getSuggestions: (field) => (field === 'spec.needs' ? otherGroups : getSuggestions(field)),
+        getSuggestions: (field) =>
+          /^spec\.(needs|placement)/.test(field) ? otherGroups : getSuggestions(field),
         findNodesMissing: (path, value) => findNodesMissing(manifest.kind, path, value, nodes, inventories),
         members,
         isFarm: group?.spec.mode === 'Farm',
@@ -99,7 +103,9 @@ export function ObjectForm({
           message={message}
           path={path}
           data={getValueAt(manifest, path)}
-          onChange={(path, value) => onChange(syncRestartSpec(withValue(manifest, path, value), draft.items))}
+          onChange={(path, value) =>
+            onChange(syncFencingLevels(syncRestartSpec(withValue(manifest, path, value), draft.items)))
+          }
           omit={
             section?.fields
               ? getFields(message)
@@ -155,5 +161,6 @@ function syncRestartSpec(manifest: Manifest, items: readonly Manifest[]): Manife
 }
 
 function getHiddenFields({ kind, spec }: Manifest): string[] {
+  if (kind === 'Fencing' && spec.levels?.length) return SINGLE_DEVICE_FIELDS
   return kind === 'Monitor' && spec.action !== 'Restart' ? ['restart'] : []
 }

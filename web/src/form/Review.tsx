@@ -15,6 +15,7 @@ import { Changes } from './Changes'
 import { buildSaveTask, type Draft, EditConflictError, saveDraft, serializeManifests } from './draft'
 import { createFault, type Faults, type FormFault, indexFaults, useFaultTexts } from './faults'
 import { MissingDirectories } from './MissingDirectories'
+import { type AgentCheck, type AgentUse, checkAgents, listNewAgentUses } from './ocf'
 import { checkPrograms, listNewPrograms, type ProgramCheck, type ProgramUse } from './programs'
 import classes from './Review.module.css'
 
@@ -24,6 +25,7 @@ interface ValidationResult {
   needsApproval: boolean
   /** Absent if the changes name no new program. With an approval, the task checks the programs instead. */
   programs?: ProgramCheck
+  agents: AgentCheck
 }
 
 class ValidationError extends Error {
@@ -41,7 +43,13 @@ async function validate(draft: Draft, localFaults: readonly FormFault[]): Promis
   const needsApproval = !(await isAllowed(draft, parsed.objects))
   const uses = listNewPrograms(draft.items, draft.original ?? [])
   const programs = uses.length ? await checkPrograms(draft.cluster, needsApproval ? [] : uses) : undefined
-  return { objects: parsed.objects, yaml: parsed.yaml, needsApproval, programs }
+  const agents = await checkAgents(
+    draft.cluster,
+    listNewAgentUses(draft.items, draft.original ?? []),
+    parsed.objects,
+  )
+  if (agents.faults.length) throw new ValidationError(agents.faults)
+  return { objects: parsed.objects, yaml: parsed.yaml, needsApproval, programs, agents }
 }
 
 /** Return whether this user may save the objects. Throw `ValidationError` if the cluster finds errors. */
@@ -74,6 +82,12 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
   const { changes } = draft
   const toFault = ({ manifest, field, program, node }: ProgramUse) =>
     createFault(manifest, field, t('review.programMissing', { program, node }))
+  const toAgentFault = ({ manifest, node }: AgentUse) =>
+    createFault(manifest, 'spec.agent', t('ocf.agentMissing', { agent: manifest.spec.agent, node }))
+  const findMissing = ({ programs, agents }: ValidationResult) => [
+    ...(programs?.missing.map(toFault) ?? []),
+    ...agents.missing.map(toAgentFault),
+  ]
   const validation = useMutation({
     mutationFn: () => validate(draft, findLocalFaults(changes, cluster)),
     onMutate: () => {
@@ -81,7 +95,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
       setIgnoresPrograms(false)
       saveMutation.reset()
     },
-    onSuccess: ({ programs }) => onFaults(indexFaults(programs?.missing.map(toFault) ?? [])),
+    onSuccess: (result) => onFaults(indexFaults(findMissing(result))),
     onError: (error) => error instanceof ValidationError && onFaults(indexFaults(error.faults)),
   })
   const saveMutation = useMutation({
@@ -117,7 +131,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
   }
   const hasConflict = saveMutation.error instanceof EditConflictError
   const result = validation.data
-  const missing = result?.programs?.missing ?? []
+  const missing = result ? findMissing(result) : []
   const error = validation.error ?? (result ? null : saveMutation.error)
   const errorLines = error instanceof ValidationError ? error.faults.map(describeFault) : [error?.message]
   return (
@@ -151,17 +165,24 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
             <MissingDirectories draft={draft} />
             {missing.length > 0 && (
               <Alert color="red" role="alert" title={t('review.programsMissing')}>
-                {missing
-                  .map(toFault)
-                  .map(describeFault)
-                  .map((line) => (
-                    <p key={line}>{line}</p>
-                  ))}
+                {missing.map(describeFault).map((line) => (
+                  <p key={line}>{line}</p>
+                ))}
               </Alert>
             )}
             {!!result.programs?.unchecked.length && (
               <p className="warn small">
                 {t('review.programsUnchecked', { nodes: result.programs.unchecked.join(', ') })}
+              </p>
+            )}
+            {result.agents.warnings.map(describeFault).map((line) => (
+              <p key={line} className="warn small">
+                {line}
+              </p>
+            ))}
+            {result.agents.unchecked.length > 0 && (
+              <p className="warn small">
+                {t('ocf.unchecked', { nodes: result.agents.unchecked.join(', ') })}
               </p>
             )}
             {result.needsApproval && <p>{t('review.needsApproval')}</p>}

@@ -1,8 +1,12 @@
 // The state that the fields of one form share.
 import { createContext, useContext } from 'react'
+import type { Manifest } from './manifests'
 
 export interface FormState {
+  readonly cluster: string
   readonly kind: string
+  /** The current settings of the object, for the fields that depend on others. */
+  readonly spec: Manifest['spec']
   /** The validation errors, keyed by field path. */
   readonly faults: ReadonlyMap<string, string>
   /** Return the values in the cluster that fit a field, such as names of nodes, steps or interfaces. */
@@ -22,7 +26,9 @@ export interface FormState {
 }
 
 export const FormContext = createContext<FormState>({
+  cluster: '',
   kind: '',
+  spec: {},
   faults: new Map(),
   getSuggestions: () => [],
   findNodesMissing: () => [],

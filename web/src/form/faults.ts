@@ -52,6 +52,8 @@ export function useFaultTexts() {
     if (path === 'metadata.name') return t('settings.technicalName')
     if (path === `metadata.labels.${DISPLAY_NAME_LABEL}`) return t('settings.displayName')
     if (path.startsWith('metadata.labels.')) return path.slice('metadata.labels.'.length)
+    if (kind === 'OcfResource' && path.startsWith('spec.parameters.'))
+      return `${getTrail(kind, 'spec.parameters')} › ${path.slice('spec.parameters.'.length)}`
     return path.startsWith('spec.') ? getTrail(kind, path) : ''
   }
   return {

@@ -89,6 +89,7 @@ const MENU_ORDER = [
   'Database',
   'Application',
   'SystemdUnit',
+  'OcfResource',
   'Share',
   'LoadBalancer',
   'DnsName',

@@ -1,8 +1,11 @@
 // Plain-language summaries of settings, such as "if web-app dies, it is restarted up to 3 times; then the
 // group moves".
 import type { TFunction } from 'i18next'
+import { listFencingAgents } from './fencing'
 import type { FieldData, Manifest } from './manifests'
 import { RESTARTABLE_KINDS } from './schema'
+
+const PLACEMENT_RULES = ['with', 'apartFrom', 'preferWith', 'preferApartFrom']
 
 /** Return one sentence for each situation that the settings cover. */
 export function summarizeManifest(manifest: Manifest, t: TFunction): string[] {
@@ -22,7 +25,11 @@ function summarizeGroup(spec: FieldData, t: TFunction): string[] {
   if (spec.mode === 'Farm') return [t('summary.shared'), ...dependencyText]
   const sentences = [
     ...dependencyText,
-    order.length > 0 && t('summary.begins', { node: order[0] }),
+    ...PLACEMENT_RULES.map((rule) => {
+      const names = [spec.placement?.[rule] || []].flat().join(', ')
+      return names !== '' && t(`summary.placement_${rule}`, { names })
+    }),
+    order.length > 0 && !spec.placement?.with && t('summary.begins', { node: order[0] }),
     order.length === 1 && t('summary.single'),
     order.length > 1 && t(mode === 'Manual' ? 'summary.manual' : 'summary.auto'),
     mode !== 'Manual' &&
@@ -47,9 +54,14 @@ function summarizeStep({ kind, metadata: { name }, spec }: Manifest, t: TFunctio
 }
 
 function summarizeFencing({ metadata: { name }, spec }: Manifest, t: TFunction): string[] {
-  const { agent = '', delay = '5s', wait = '0s', action } = spec
+  const [agent, ...fallbacks] = listFencingAgents(spec).map((agents) => agents.join(' + '))
+  const { delay = '5s', wait = '0s', action } = spec
   const first = t(action === 'Off' ? 'summary.fencedOff' : 'summary.fenced', { name, agent, time: delay })
-  return [first, wait === '0s' ? t('summary.fenceNoWait') : t('summary.fenceWait', { time: wait })]
+  return [
+    first,
+    ...fallbacks.map((agent) => t('summary.fenceFallback', { agent })),
+    wait === '0s' ? t('summary.fenceNoWait') : t('summary.fenceWait', { time: wait }),
+  ]
 }
 
 function summarizeMonitor({ metadata: { name }, spec }: Manifest, t: TFunction): string {

@@ -56,6 +56,7 @@ const DEFAULT_NAMES: Record<string, string> = {
   Database: 'database',
   Application: 'app',
   SystemdUnit: 'service',
+  OcfResource: 'ocf',
   Command: 'command',
   Delay: 'wait',
 }

@@ -43,14 +43,17 @@ export default function GroupSettings({ cluster: id, group: name }: { cluster: s
     const tabs: (SettingsTab | false)[] = [
       {
         name: 'general',
-        fields: /^Group (metadata|spec\.(nodes|needs|farm))/,
+        fields: /^Group (metadata|spec\.(nodes|needs|farm|placement))/,
         render: (faults) => (
           <>
             <Panel title={t('settings.name')}>
               <DisplayNameInput manifest={manifest} onChange={draft.put} />
             </Panel>
             {renderSection('nodes', faults, { path: 'spec', fields: isFarm ? ['nodes', 'farm'] : ['nodes'] })}
-            {renderSection('dependencies', faults, { path: 'spec', fields: ['needs'] })}
+            {renderSection('dependencies', faults, {
+              path: 'spec',
+              fields: isFarm ? ['needs'] : ['needs', 'placement'],
+            })}
             <p className="quiet small">{t('settings.resourcesHint')}</p>
           </>
         ),

@@ -8,6 +8,7 @@ import IconFileSettings from '@tabler/icons-react/icons/IconFileSettings'
 import IconFolderShare from '@tabler/icons-react/icons/IconFolderShare'
 import IconFolders from '@tabler/icons-react/icons/IconFolders'
 import IconLoadBalancer from '@tabler/icons-react/icons/IconLoadBalancer'
+import IconPuzzle from '@tabler/icons-react/icons/IconPuzzle'
 import IconSettingsAutomation from '@tabler/icons-react/icons/IconSettingsAutomation'
 import IconTerminal2 from '@tabler/icons-react/icons/IconTerminal2'
 import IconWorldWww from '@tabler/icons-react/icons/IconWorldWww'
@@ -32,6 +33,7 @@ const ICONS: Record<string, typeof IconAddressBook> = {
   Database: IconDatabase,
   Application: IconAppWindow,
   SystemdUnit: IconSettingsAutomation,
+  OcfResource: IconPuzzle,
   Command: IconTerminal2,
   Delay: IconClock,
 }
