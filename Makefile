@@ -174,6 +174,9 @@ databases: $(STAMP)  ## suite: failovers and switchovers of real databases while
 	@sh tools/debian.sh mariadb-server
 	@HASYS_SWITCHOVERS=$(or $(SWITCHOVERS),500) HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases
 
+adoption: $(STAMP)  ## suite: repeated and interrupted adoptions from keepalived, Pacemaker and Patroni (root, long); TIMES=20 ARGS="-k patroni"
+	@HASYS_TIMES=$(or $(TIMES),20) $(BIN)/pytest -q -s tests/e2e/adoption $(ARGS)
+
 shares: $(STAMP)  ## suite: NFS and Samba clients while their share moves to another node (root)
 	@sh tools/debian.sh samba smbclient nfs-ganesha nfs-ganesha-vfs rpcbind libnfs13
 	@$(BIN)/pytest -q tests/e2e/shares

@@ -4,13 +4,25 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.failure_reason_extraction import best_error_line
 
 TIMEOUT_SECONDS = 60.0
+POLL_SECONDS = 0.1
+
+
+def wait_until(condition: Callable[[], bool], timeout: float) -> bool:
+    """Return whether the condition became true within ``timeout`` seconds."""
+    deadline = time.monotonic() + timeout
+    while not condition():
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(POLL_SECONDS)
+    return True
 
 
 def run(command: Sequence[str], *, check: bool = True, timeout: float = TIMEOUT_SECONDS) -> tuple[int, str]:

@@ -52,7 +52,7 @@ def block(unit: str, product: str) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         replace_file(path, _DROP_IN.format(product=product, path=path).encode(), mode=0o644)
     except OSError as error:
-        raise _cannot_change(path, error) from None
+        raise cannot_change(path, error) from None
     commands.run(["systemctl", "daemon-reload"])
 
 
@@ -62,7 +62,7 @@ def unblock(unit: str) -> None:
     try:
         path.unlink(missing_ok=True)
     except OSError as error:
-        raise _cannot_change(path, error) from None
+        raise cannot_change(path, error) from None
     with suppress(OSError):  # The user has other drop-ins.
         path.parent.rmdir()
     commands.run(["systemctl", "daemon-reload"])
@@ -72,5 +72,6 @@ def _drop_in_path(unit: str) -> Path:
     return UNIT_DIR / f"{unit if unit.endswith('.service') else unit + '.service'}.d" / DROP_IN_NAME
 
 
-def _cannot_change(path: Path, error: OSError) -> Refused:
+def cannot_change(path: Path, error: OSError) -> Refused:
+    """Return the error for a file that could not be written or removed."""
     return Refused(msg("adoption.cannot_change", "cannot change {path}: {cause}", path=path, cause=error.strerror))

@@ -47,6 +47,10 @@ class ImportResult:
         """Record a difference in the behavior of a translated setting. ``line`` is 0 if no single line is the cause."""
         self._notes.setdefault(text, set()).update([line] if line else [])
 
+    def discard_notes(self, *codes: str) -> None:
+        """Remove the differences in behavior that have these message codes."""
+        self._notes = {text: lines for text, lines in self._notes.items() if getattr(text, "code", "") not in codes}
+
     @property
     def notes(self) -> list[str]:
         """The differences in behavior, each listed once with its line numbers."""

@@ -5,7 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TypeAlias
+
+from hasys.importing.result import MAX_INPUT_CHARS
 
 ScriptReader: TypeAlias = Callable[[str], str | None]
 """Returns the text of a file on this machine, "" for a compiled program, or None if the file cannot be read."""
@@ -25,6 +28,18 @@ class ScriptInspectionResult:
 def null_script_reader(path: str) -> str | None:
     """Implement :data:`ScriptReader` for a caller without access to the machine's files."""
     return None
+
+
+def read_script_file(path: str) -> str | None:
+    """Implement :data:`ScriptReader` with the files of this machine. Devices and pipes are never opened."""
+    try:
+        if not Path(path).is_file():
+            return None
+        with Path(path).open("rb") as file:
+            data = file.read(MAX_INPUT_CHARS)
+    except (OSError, ValueError):
+        return None
+    return "" if b"\0" in data else data.decode("utf-8", "replace")
 
 
 def inspect_command(command: Sequence[str], read: ScriptReader) -> ScriptInspectionResult:

@@ -1,0 +1,77 @@
+"""Run ``hasys adopt`` on a lab machine, and interrupt it in a chosen phase."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+from hasys.lab.shell import until
+from tests.support.lab.instrumented import Cluster
+
+ROUNDS = int(os.environ.get("HASYS_TIMES", "20"))
+MAX_MISSED_SECONDS = 0.1
+TIMEOUT_SECONDS = 240.0
+PHASE_LINES = ("pausing ", "taking over ", "stopping "), ("starting ", "letting go ", "resuming ")
+"""How the command announces each phase of an adoption, and of a reversal."""
+
+
+def run_adopt(cluster: Cluster, node: str, product: str, *options: str) -> subprocess.CompletedProcess[str]:
+    """Run the command to its end, and return the result whatever its exit status."""
+    command = cluster.machine(node).command(*cluster.command("adopt", product, *options))
+    return subprocess.run(
+        command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False, stdin=subprocess.DEVNULL
+    )
+
+
+def adopt(cluster: Cluster, node: str, product: str, *options: str) -> str:
+    """Run the command without confirmation, assert that it succeeds, and return its output."""
+    result = run_adopt(cluster, node, product, "--yes", *options)
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
+
+
+def interrupt(
+    cluster: Cluster, node: str, product: str, phase: int, fault: Callable[[], object], *options: str
+) -> None:
+    """Run the command until it announces its ``phase``-th phase, from 0. Then kill it and inject the fault."""
+    machine, lines = cluster.machine(node), PHASE_LINES["--revert" in options][phase:]
+    command = machine.command("env", "PYTHONUNBUFFERED=1", *cluster.command("adopt", product, "--yes", *options))
+    with subprocess.Popen(
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as process:
+        assert process.stdout is not None
+        output = []
+        for line in process.stdout:
+            output.append(line)
+            if line.startswith(lines):
+                break
+        else:
+            raise AssertionError(f"the command ended before the phase: {''.join(output)}")
+        fault()
+        process.kill()
+        for pid in machine.processes():
+            if b"\0adopt\0" in _read_command_line(pid):
+                os.kill(pid, 9)
+
+
+def _read_command_line(pid: int) -> bytes:
+    try:
+        return Path(f"/proc/{pid}/cmdline").read_bytes()
+    except OSError:
+        return b""
+
+
+def phases(cluster: Cluster) -> set[str]:
+    """Return the phases of the adoptions of all groups."""
+    listed = json.loads(cluster.hasys("get", "groups", "-o", "json"))
+    groups = listed if isinstance(listed, list) else listed.get("items", [listed])
+    return {group["status"].get("adoption", {}).get("phase", "") for group in groups}
+
+
+def wait_final_phase(cluster: Cluster) -> str:
+    """Wait until the adoption is ``Adopted`` or ``Reverted``, and return which."""
+    until(lambda: phases(cluster) in ({"Adopted"}, {"Reverted"}), TIMEOUT_SECONDS, "the handover to end")
+    return phases(cluster).pop()
