@@ -9,7 +9,7 @@ import pytest
 from hasys.guard.address_filter import EGRESS_HOOK_VARIABLE
 from hasys.lab.cluster import address_manifest, group_of
 from tests.proofs import proves
-from tests.support.lab.environment import GROUP, VIP, FailoverEnv, Scenario
+from tests.support.lab.environment import GROUP, MAX_OUTAGE_SECONDS, VIP, FailoverEnv, Scenario
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.lab
@@ -39,8 +39,9 @@ def test_node_takes_over_and_is_blocked_by_its_kernel_when_frozen(scenario: Scen
     env.wait_holder(OLD_NODE)
     env.assert_outage_at_most(moved_at, MAX_SWITCHOVER_SECONDS)
     env.settle()
-    frozen = env.machine(OLD_NODE).freeze()
+    frozen_at, frozen = time.monotonic(), env.machine(OLD_NODE).freeze()
     env.wait_holder(NEW_NODE)
+    env.assert_outage_at_most(frozen_at, MAX_OUTAGE_SECONDS)  # The client follows only after the announcement.
     thawed_at = time.monotonic()
     env.machine(OLD_NODE).thaw(frozen)
     assert env.cluster.wait_redundant(GROUP) == NEW_NODE
