@@ -135,7 +135,7 @@ with socket.create_server(("0.0.0.0", 8099)) as server:
 """
 CLIENT_SCRIPT = """
 import socket
-for _ in range(12):
+for _ in range(60):  # Clients are hashed to the three nodes, and each node must get one.
     with socket.create_connection(("10.88.0.200", 8099), 5) as connection:
         size = 0
         while data := connection.recv(65536):
