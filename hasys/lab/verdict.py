@@ -69,6 +69,9 @@ def outage(questions: Sequence[Question], start: float, end: float) -> Outage:
     instants = [before[-1], *inside, edge]
     begin, until = max(itertools.pairwise(instants), key=lambda p: p[1] - p[0])
     requests = [q for q in questions if start <= q.sent <= end]
+    # The pauses that span the edges of the window count too, because the gaps between responses there do.
+    earlier, later = [q.sent for q in questions if q.sent < start], [q.sent for q in questions if q.sent > end]
+    sent = [*earlier[-1:], *(q.sent for q in requests), *later[:1]]
     return Outage(
         longest=until - begin,
         begin=begin,
@@ -76,7 +79,7 @@ def outage(questions: Sequence[Question], start: float, end: float) -> Outage:
         recovered=bool(after) or until < edge,
         asked=len(requests),
         lost=sum(q.received is None for q in requests),
-        blind=max((b.sent - a.sent for a, b in itertools.pairwise(requests)), default=0.0),
+        blind=max((b - a for a, b in itertools.pairwise(sent)), default=0.0),
     )
 
 

@@ -62,6 +62,12 @@ def test_outage_reports_longest_pause_of_probe() -> None:
     assert result.felt == pytest.approx(result.longest - result.blind)
 
 
+@pytest.mark.parametrize(("start", "end"), [(1.05, 1.9), (0.5, 1.05)])
+def test_pause_of_probe_across_an_edge_of_the_window_is_not_an_outage(start: float, end: float) -> None:
+    result = outage([*answered_requests(0, 1), *answered_requests(1.2, 2)], start, end)
+    assert (result.longest, result.felt) == pytest.approx((0.2, 0), abs=0.01)
+
+
 def test_outage_net_of_probe_pause_is_never_negative() -> None:
     """A slow response to a request from before the pause shortens the gap between responses."""
     result = outage([*answered_requests(0, 1), Question(1.0, 1.04), *answered_requests(1.05, 2)], start=0.5, end=1.9)
