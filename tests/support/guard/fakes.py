@@ -102,9 +102,17 @@ class FakeAddressFilter(AddressFilter):
         self.stats.reinstalled += 1
         self.intact_result = True
 
-    def hold(self, group: str, addresses: Collection[str], until: float, *, relays: bool = False) -> None:
+    def hold(
+        self,
+        group: str,
+        addresses: Collection[str],
+        until: float,
+        *,
+        relays: bool = False,
+        before_filtering: bool = False,
+    ) -> None:
         self._raise_next_error()
-        assert frozenset(addresses) <= self.filtered
+        assert before_filtering or frozenset(addresses) <= self.filtered
         self.held[group], self.until[group] = frozenset(addresses), until
 
     def extend(self, until: Mapping[str, float]) -> dict[str, FilterError]:

@@ -1,0 +1,104 @@
+"""Test the plan of an adoption from keepalived, and the configuration with which a reversal starts it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from hasys.adoption.keepalived import handover_config, planning
+from hasys.adoption.keepalived.installation import Installation, parse_command_line
+from hasys.adoption.product import AdoptionPlan
+from hasys.api.schema.manifest import load
+from tests.support.messages import has_message
+
+VIP = "192.0.2.100"
+
+
+def instance(
+    name: str = "web", *, address: str = VIP, interface: str = "eth0", priority: int = 100, more: str = ""
+) -> str:
+    return (
+        f"vrrp_instance {name} {{\n interface {interface}\n virtual_router_id 51\n priority {priority}\n"
+        f" virtual_ipaddress {{\n  {address}/24\n }}\n{more}\n}}\n"
+    )
+
+
+def install(directory: Path, node: str, text: str) -> Installation:
+    (directory / node).write_text(text, "utf-8")
+    return Installation(str(directory / node), f"host-{node}")
+
+
+def plan_for(directory: Path, configs: dict[str, str], holders: str = "n1") -> AdoptionPlan:
+    states = {
+        node: planning.read_node_state(install(directory, node, text), {VIP} if node in holders else set())
+        for node, text in configs.items()
+    }
+    result = states["n1"].installation.translate([f"{node}=100" for node in states])
+    return planning.combine_states(result, states, "n1", "keepalived.service")
+
+
+def test_priorities_and_interfaces_come_from_each_node(tmp_path: Path) -> None:
+    plan = plan_for(tmp_path, {"n1": instance(), "n2": instance("VI_2", interface="ens3", priority=150)}, "n2")
+    group, address = load([("plan", plan.result.render_objects())]).objects
+    assert (plan.obstacles, plan.holders, plan.nodes) == ([], {"web": "n2"}, ["n1", "n2"])
+    assert {node.name: node.priority for node in group.group.spec.nodes} == {"n1": 100, "n2": 150}
+    assert dict(address.virtual_ip.spec.interface.per_node) == {"n1": "eth0", "n2": "ens3"}
+    assert not any(has_message(note, "keepalived.disable_first") for note in plan.result.notes)
+
+
+def test_conditional_lines_are_evaluated_with_the_name_that_keepalived_uses(tmp_path: Path) -> None:
+    text = instance(more="@host-n1 priority 200\n@host-n2 priority 20")
+    assert plan_for(tmp_path, {"n1": text, "n2": text}).result.objects[0]["spec"]["nodes"] == [
+        {"name": "n1", "priority": 200},
+        {"name": "n2", "priority": 20},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("peer", "holders", "code"),
+    [
+        (None, "n1", "no_peer"),
+        (instance(), "", "no_single_master"),
+        (instance(), "n1 n2", "no_single_master"),
+        (instance() + instance("other", address="192.0.2.101"), "n1", "other_addresses"),
+        (instance(more="use_vmac"), "n1", "unsupported"),
+        ("global_defs {\n vrrp_strict\n}\n" + instance(), "n1", "unsupported"),
+        (instance() + "static_routes {\n 10.0.0.0/8 via 192.0.2.1\n}\n", "n1", "unsupported"),
+        (instance(more="unicast_peer {\n 192.0.2.1\n 192.0.2.3\n}"), "n1", "unknown_peer"),
+    ],
+)
+def test_setup_that_cannot_be_taken_over_is_refused(tmp_path: Path, peer: str | None, holders: str, code: str) -> None:
+    plan = plan_for(tmp_path, {"n1": instance(), **({"n2": peer} if peer else {})}, holders)
+    assert [has_message(obstacle, f"adopt_keepalived.{code}") for obstacle in plan.obstacles] == [True]
+
+
+def test_handover_config_has_no_address_script_or_foreign_instance(tmp_path: Path) -> None:
+    more = 'notify_master "/bin/start now"\ntrack_script {\n alive\n}\nvirtual_routes {\n 10.0.0.0/8 dev eth0\n}'
+    text = (
+        "vrrp_script alive {\n script \"/bin/sh -c '! test -e /x'\"\n}\n"
+        "vrrp_sync_group both {\n group {\n  web\n  six\n }\n notify /bin/changed\n}\n"
+        + instance(more=more)
+        + instance("six", address="2001:db8::1")
+        + instance("foreign", address="192.0.2.101")
+    )
+    rendered, placeholders = handover_config.render(install(tmp_path, "n1", text).read_entries(), {VIP})
+    assert [word for word in (VIP, "2001:db8::1", "notify", "virtual_routes", "foreign") if word in rendered] == []
+    assert all(word in rendered for word in ("! test -e /x", "track_script", "vrrp_sync_group both", *placeholders))
+    assert [(":" in address, handover_config.is_placeholder(address)) for address in placeholders] == [
+        (False, True),
+        (True, True),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "config"),
+    [
+        ("--dont-fork -D", "/etc/keepalived/keepalived.conf"),
+        ("-n -f /etc/a.conf", "/etc/a.conf"),
+        ("-f/etc/a.conf --use-file=/etc/b.conf", "/etc/b.conf"),
+        ("-f /etc/a.conf --use-file=/etc/.a.conf.hasys-handover", "/etc/a.conf"),
+    ],
+)
+def test_configuration_is_found_on_the_command_line(arguments: str, config: str) -> None:
+    assert parse_command_line([*arguments.split(), "-i", "left"]) == Installation(config, "left")
