@@ -84,6 +84,7 @@ nav:
           - guides/large-clusters.md
           - guides/ansible.md
           - guides/migration.md
+          - guides/migrate-from-keepalived.md
           - guides/migrate-from-hasys-v5.md
           - guides/uninstall.md
       - Protect services and data:
@@ -278,6 +279,7 @@ nav:
           - development/decisions/0066-packages-for-older-systems.md
           - development/decisions/0067-selinux-and-apparmor.md
           - development/decisions/0068-windows.md
+          - development/decisions/0069-adoption.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

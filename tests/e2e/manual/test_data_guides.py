@@ -155,14 +155,20 @@ def test_drills(servers: Servers, page: Reader) -> None:
     assert servers.get("http://192.0.2.100:8080/") == "Hello from n1"
 
 
-@pytest.mark.page("guides/migration.md")
-def test_migration(servers: Servers, page: Reader) -> None:
+@pytest.mark.page("guides/migrate-from-keepalived.md")
+def test_migrate_from_keepalived(servers: Servers, page: Reader) -> None:
     n1, n2, portal = servers["n1"], servers["n2"], "192.0.2.105"
     page.run_through("file /etc/keepalived/keepalived.conf")
     backup = n1.run("sed 's/MASTER/BACKUP/; s/priority 100/priority 50/' /etc/keepalived/keepalived.conf").output
     servers.write("n2", "/etc/keepalived/keepalived.conf", backup)
     for machine in (n1, n2):
         machine.run("apt-get -y -qq --no-install-recommends install keepalived && systemctl enable --now keepalived")
+    _wait_for_owner(servers, portal, "n1")
+
+    expect_phrases(page, page.run_through("hasys adopt keepalived --dry-run"), "without a restart")
+    page.run_through("hasys switchover")
+    _wait_for_owner(servers, portal, "n2")
+    page.run_through("hasys adopt keepalived --revert")
     _wait_for_owner(servers, portal, "n1")
 
     page.run_through("hasys import keepalived")
