@@ -1,0 +1,139 @@
+"""Import a Pacemaker configuration, given as CIB XML or in the syntax of the crm shell.
+
+Both syntaxes are parsed into one element tree (``elements``, ``crm_syntax``) and read into one model (``reader``).
+Each primitive is translated (``members``, ``resources``, ``location``), the constraints combine them into groups
+(``plan``, ``groups``), and whatever is left is reported (``leftovers``). See docs/reference/pacemaker.md.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from hasys.importing.pacemaker.crm_syntax import has_statement, parse_crm
+from hasys.importing.pacemaker.elements import parse_xml
+from hasys.importing.pacemaker.fencing import is_fence_device, write_fencing
+from hasys.importing.pacemaker.groups import write_groups
+from hasys.importing.pacemaker.leftovers import report_leftovers
+from hasys.importing.pacemaker.location import LocationEvaluator, Sensor, is_sensor, read_sensor
+from hasys.importing.pacemaker.members import Member, build_member, check_is_active
+from hasys.importing.pacemaker.model import Configuration, Resource
+from hasys.importing.pacemaker.nodes import resolve_nodes
+from hasys.importing.pacemaker.plan import plan_groups
+from hasys.importing.pacemaker.reader import read_configuration
+from hasys.importing.pacemaker.report import Omission, PacemakerImport, Severity, Target, Unsupported
+from hasys.importing.pacemaker.status import ClusterStatus, read_status
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+
+__all__ = [
+    "MAX_INPUT_BYTES",
+    "ClusterStatus",
+    "Omission",
+    "PacemakerImport",
+    "Severity",
+    "Target",
+    "looks_like_cib",
+    "looks_like_crm",
+    "parse_status",
+    "translate",
+]
+
+MAX_INPUT_BYTES = 32 << 20
+"""The limit for an input. The status section of a large cluster has several MiB."""
+
+
+def looks_like_cib(text: str) -> bool:
+    """Return whether the text is the XML of a CIB, or of its configuration section."""
+    return _is_xml(text) and re.search(r"<cib[\s>]|<crm_config[\s/>]", text[:65536]) is not None
+
+
+def looks_like_crm(text: str) -> bool:
+    """Return whether the text is a configuration in the syntax of the crm shell."""
+    return not _is_xml(text) and has_statement(text[: 1 << 20])
+
+
+def parse_status(text: str) -> ClusterStatus | None:
+    """Return the status section of a CIB, or None if it is empty. Raise ``Refused`` if the XML is invalid."""
+    return read_status(parse_xml(text))
+
+
+def translate(
+    text: str, nodes: Sequence[str] = (), *, renamed: Mapping[str, str] | None = None, include_inactive: bool = False
+) -> PacemakerImport:
+    """Translate a configuration in either syntax into manifests.
+
+    ``nodes`` are the names of the nodes in hasys, by default those in the file. ``renamed`` maps names in Pacemaker to
+    names in hasys. With ``include_inactive``, stopped and unmanaged resources are imported like the others.
+
+    Raise ``Refused`` if the input is not a configuration or its nodes are unknown. Anything else that cannot be
+    translated is listed in ``omissions``.
+    """
+    if not _is_xml(text) and not has_statement(text):
+        raise Refused(
+            msg(
+                "pacemaker.unknown_format",
+                "expected the output of 'cibadmin --query', 'pcs cluster cib' or 'crm configure show'",
+            )
+        )
+    root = parse_xml(text) if _is_xml(text) else parse_crm(text)
+    result = PacemakerImport(status=read_status(root))
+    config = read_configuration(root, result)
+    resolve_nodes(config, [node.partition("=")[0] for node in nodes], renamed or {}, result)
+    refused: dict[Resource, Unsupported] = {}
+    sensors = _read_sensors(config, refused)
+    locations = LocationEvaluator(config, {sensor.attribute: sensor for sensor in sensors})
+    members = _build_members(config, locations, refused, include_inactive, result)
+    write_groups(plan_groups(config, members, refused, result), result)
+    write_fencing(config, locations, result)
+    for primitive, error in refused.items():
+        result.omit(primitive.line, primitive.id, error.reason, error.severity)
+    for sensor in sensors:
+        if sensor.primitive.id not in result.resources:
+            reason = msg("pacemaker.sensor_unused", "no rule of an imported resource tests its attribute")
+            result.omit(sensor.primitive.line, sensor.primitive.id, reason, Severity.HARMLESS)
+    report_leftovers(config, result)
+    result.finish()
+    return result
+
+
+def _is_xml(text: str) -> bool:
+    return text.lstrip("\ufeff \t\r\n").startswith("<")
+
+
+def _read_sensors(config: Configuration, refused: dict[Resource, Unsupported]) -> list[Sensor]:
+    sensors = []
+    for primitive in filter(is_sensor, config.primitives()):
+        try:
+            sensors.append(read_sensor(primitive))
+        except Unsupported as error:
+            refused[primitive] = error
+    return sensors
+
+
+def _build_members(
+    config: Configuration, locations: LocationEvaluator, refused: dict[Resource, Unsupported], include_inactive: bool,
+    result: PacemakerImport,
+) -> dict[Resource, Member]:  # fmt: skip
+    members: dict[Resource, Member] = {}
+    claims: dict[str, Resource] = {}
+    for primitive in config.primitives():
+        if is_sensor(primitive) or is_fence_device(primitive):
+            continue
+        try:
+            try:
+                check_is_active(config, primitive)
+            except Unsupported:
+                if not include_inactive:
+                    raise
+                text = msg("pacemaker.included_inactive", "is stopped or unmanaged in Pacemaker, but hasys starts it")
+                result.record_behavior_difference(text, primitive.line)
+            member = build_member(config, primitive, locations)
+            spec = member.translation.spec
+            claim = spec.get("address", "").partition("/")[0] or spec.get("unit", "")
+            if claim and (other := claims.setdefault(claim, primitive)) is not primitive:
+                raise Unsupported(msg("pacemaker.claimed", "{other} also uses {value}", other=other.id, value=claim))
+            members[primitive] = member
+        except Unsupported as error:
+            refused[primitive] = error
+    return members

@@ -1,0 +1,85 @@
+"""Report the properties, defaults and attributes that no manifest reflects."""
+
+from __future__ import annotations
+
+from hasys.importing.pacemaker.model import Configuration, Settings
+from hasys.importing.pacemaker.reader import no_equivalent
+from hasys.importing.pacemaker.report import PacemakerImport, Severity
+from hasys.importing.pacemaker.resources import depends_on_rule
+from hasys.importing.pacemaker.values import parse_boolean
+from hasys.model.coded_messages import msg
+
+_INTERNAL = frozenset(
+    {"dc-version", "cluster-infrastructure", "cluster-name", "last-lrm-refresh", "expected-quorum-votes",
+     "cluster-recheck-interval", "dc-deadtime", "cluster-delay", "election-timeout", "crmd-transition-delay",
+     "transition-delay", "batch-limit", "pe-warn-series-max", "pe-input-series-max", "pe-error-series-max",
+     "crmd-integration-timeout", "crmd-finalization-timeout", "shutdown-escalation", "stop-orphan-resources",
+     "stop-orphan-actions", "remove-after-stop", "concurrent-fencing", "cluster-ipc-limit", "record-pending",
+     "load-threshold", "description", "interleave", "notify", "priority", "migration-threshold", "timeout",
+     "resource-stickiness", "default-resource-stickiness", "default-action-timeout", "target-role", "is-managed",
+     "clone-max", "clone-node-max", "globally-unique"}
+)  # fmt: skip
+"""The settings that concern only Pacemaker's own operation, or that are left over only if nothing uses them."""
+_DEFAULTS = {
+    "have-watchdog": "false", "start-failure-is-fatal": "true", "startup-fencing": "true", "enable-acl": "false",
+    "placement-strategy": "default", "node-health-strategy": "none", "stonith-watchdog-timeout": "0",
+    "allow-migrate": "false", "multiple-active": "stop_start", "ordered": "false", "maintenance": "false",
+    "standby": "false", "maintenance-mode": "false", "failure-timeout": "0",
+}  # fmt: skip
+"""Pacemaker's default of each setting for which hasys behaves like that default."""
+
+
+def report_leftovers(config: Configuration, result: PacemakerImport) -> None:
+    """Report every setting that has not been used, except those of resources that are not imported."""
+    _note_defaults(config, result)
+    _report(config.properties, "property", result)
+    _report(config.resource_defaults, "rsc_defaults", result)
+    _report(config.operation_defaults, "op_defaults", result)
+    for node in config.nodes:
+        _report(node.attributes, f"node {node.name}", result, is_label=True)
+    for resource in config.resources.values():
+        if any(leaf.id in result.resources for leaf in resource.leaves()):
+            _report(resource.meta, resource.id, result)
+
+
+def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
+    setting = config.properties.use("no-quorum-policy")
+    if not result.objects:
+        return
+    if len(config.nodes) == 2 or (setting and setting.value.lower() != "stop"):
+        result.record_behavior_difference(
+            msg(
+                "pacemaker.quorum",
+                "hasys stops the groups without a majority, whatever no-quorum-policy says; two nodes need a witness "
+                "or a two-node policy (see 'hasys docs two-nodes')",
+            ),
+            setting.line if setting else 0,
+        )
+    result.record_behavior_difference(
+        msg(
+            "pacemaker.recovery",
+            "hasys restarts only the resource that failed, not those after it, and forgets failures by itself",
+        )
+    )
+    result.record_behavior_difference(
+        msg(
+            "pacemaker.stop_first",
+            "Pacemaker must not manage these resources alongside hasys; stop it first, or use 'hasys adopt pacemaker'",
+        )
+    )
+
+
+def _report(settings: Settings, owner: str, result: PacemakerImport, *, is_label: bool = False) -> None:
+    for line in settings.conditional_lines:
+        result.omit(line, owner, depends_on_rule())
+    for name, setting in settings.unused():
+        value = setting.value.lower()
+        value = "false" if value in ("off", "no") else "true" if value in ("on", "yes") else value
+        reason, severity = no_equivalent(), Severity.SETTING
+        if name in ("standby", "maintenance", "maintenance-mode") and parse_boolean(value, False):
+            reason = msg("pacemaker.state", "is a state, not a field; use 'hasys drain' or 'hasys maintenance'")
+        elif name == "failure-timeout":
+            reason = msg("pacemaker.failure_timeout", "hasys retries a node ten minutes after the group failed there")
+        elif name in _INTERNAL or _DEFAULTS.get(name) == value or is_label:
+            reason, severity = msg("pacemaker.not_needed", "is not needed in hasys"), Severity.HARMLESS
+        result.omit(setting.line, f"{owner} {name}", reason, severity)

@@ -1,0 +1,145 @@
+"""Decide for each primitive whether it can be imported, and how it runs: once, promoted, or on every node."""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+
+from hasys.importing.pacemaker.location import LocationEvaluator, Placement
+from hasys.importing.pacemaker.model import Configuration, Resource
+from hasys.importing.pacemaker.report import PacemakerImport, Severity, Unsupported
+from hasys.importing.pacemaker.resources import Translation, is_address, translate_primitive
+from hasys.importing.pacemaker.values import STOPPED, UNPROMOTED, parse_boolean, parse_role, parse_score
+from hasys.model.coded_messages import msg
+
+_NEED_PACEMAKER = frozenset(
+    {"controld", "o2cb", "clvm", "clvmd", "lvmlockd", "cmirrord", "remote", "ClusterMon", "SysInfo", "HealthCPU",
+     "HealthIOWait", "HealthSMART", "NodeUtilization", "attribute", "ifspeed", "ovsmonitor", "storage-mon",
+     "azure-events", "azure-events-az", "corosync-qnetd", "booth-site", "rabbitmq-cluster", "SAPHanaTopology",
+     "openstack-info", "lxd-info", "machine-info", "ganesha_grace", "ganesha_mon", "NovaEvacuate"}
+)  # fmt: skip
+"""The OCF agents that are useless, or cannot work, without Corosync or the daemons of Pacemaker."""
+_CLUSTER_FILE_SYSTEMS = ("gfs2", "ocfs2")
+
+
+class Mode(enum.Enum):
+    SINGLE = "single"
+    PROMOTABLE = "promotable"
+    CLONED = "cloned"
+
+
+@dataclass(eq=False)
+class Member:
+    """A primitive that can become a resource of a group."""
+
+    primitive: Resource
+    mode: Mode
+    translation: Translation
+    placement: Placement
+    stickiness: int
+    report: PacemakerImport
+    """The notes and omissions about the placement, which apply only if the resource is imported."""
+
+
+def check_is_active(config: Configuration, primitive: Resource) -> None:
+    """Raise ``Unsupported`` if Pacemaker keeps a primitive stopped or leaves it alone. A manifest cannot say that."""
+    role = parse_role(config.meta_value(primitive, "target-role", "target_role"))
+    default = config.properties.flag("is-managed-default", True)
+    is_managed = parse_boolean(config.meta_value(primitive, "is-managed", "is_managed"), default)
+    in_maintenance = parse_boolean(config.meta_value(primitive, "maintenance"), False)
+    causes = {
+        f"target-role={role}": role == STOPPED or (role == UNPROMOTED and primitive.clone is not None),
+        "stop-all-resources=true": config.properties.flag("stop-all-resources", False),
+        "is-managed=false": not is_managed,
+        "maintenance=true": in_maintenance,
+    }
+    for cause in (cause for cause, applies in causes.items() if applies):
+        reason = msg(
+            "pacemaker.inactive",
+            "has {setting}, but hasys would start and manage it; to accept that, use --include-inactive",
+            setting=cause,
+        )
+        is_running = cause in ("is-managed=false", "maintenance=true", f"target-role={UNPROMOTED}")
+        raise Unsupported(reason, Severity.RESOURCE if is_running else Severity.STOPPED)
+
+
+def build_member(config: Configuration, primitive: Resource, locations: LocationEvaluator) -> Member:
+    """Return the member for a primitive, or raise ``Unsupported``."""
+    _check_agent(config, primitive)
+    mode, report = _mode_of(config, primitive), PacemakerImport()
+    translation = translate_primitive(
+        config, primitive, is_promotable=mode is Mode.PROMOTABLE, in_farm=mode is Mode.CLONED
+    )
+    placement = locations.evaluate(primitive, report, is_promotable=mode is Mode.PROMOTABLE)
+    if not set(placement.scores) - placement.unpromotable:
+        raise Unsupported(msg("pacemaker.no_node", "the location constraints leave no node for it"))
+    if primitive.clone and mode is not Mode.SINGLE:
+        _check_instances(config, primitive, primitive.clone, len(placement.scores))
+    default = config.properties.value("default-resource-stickiness")
+    stickiness = config.meta_value(primitive, "resource-stickiness", "resource_stickiness", default=default)
+    return Member(primitive, mode, translation, placement, parse_score(stickiness) or 0, report)
+
+
+def _check_agent(config: Configuration, primitive: Resource) -> None:
+    if primitive.tag == "undefined":
+        raise Unsupported(msg("pacemaker.undefined", "is used, but has no valid definition in the file"))
+    if primitive.tag == "bundle":
+        raise Unsupported(msg("pacemaker.bundle", "hasys has no bundles; run the container with its OCF agent"))
+    if reason := config.obstacles.get(primitive):
+        raise Unsupported(reason)
+    file_system = setting.value if (setting := primitive.parameters.pairs.get("fstype")) else ""
+    is_guest = config.meta(primitive, "remote-node") is not None
+    if (
+        (primitive.agent_class == "ocf" and primitive.type in _NEED_PACEMAKER)
+        or (primitive.clone and file_system in _CLUSTER_FILE_SYSTEMS)
+        or is_guest
+    ):
+        raise Unsupported(
+            msg(
+                "pacemaker.needs_pacemaker",
+                "{name} depends on Corosync or on the daemons of Pacemaker",
+                name="remote-node" if is_guest else file_system or primitive.agent,
+            )
+        )
+
+
+def _number(config: Configuration, clone: Resource, *names: str, default: int) -> int:
+    value = parse_score(config.meta_value(clone, *names))
+    return default if value is None else value
+
+
+def _mode_of(config: Configuration, primitive: Resource) -> Mode:
+    clone = primitive.clone
+    if clone is None:
+        return Mode.SINGLE
+    if not (parse_boolean(config.meta_value(clone, "promotable"), False) or clone.tag == "master"):
+        return Mode.SINGLE if _number(config, clone, "clone-max", default=2) == 1 else Mode.CLONED
+    promoted = _number(config, clone, "promoted-max", "master-max", "master_max", default=1)
+    config.meta(clone, "promoted-node-max", "master-node-max", "notify")
+    if promoted != 1:
+        raise Unsupported(
+            msg("pacemaker.promoted_max", "has {count} promoted instances, but hasys has exactly one", count=promoted)
+        )
+    if len(clone.leaves()) > 1:
+        raise Unsupported(msg("pacemaker.promotable_group", "hasys cannot promote a cloned group"))
+    return Mode.PROMOTABLE
+
+
+def _check_instances(config: Configuration, primitive: Resource, clone: Resource, node_count: int) -> None:
+    """Raise ``Unsupported`` unless a clone has one identical instance on each node that may run it."""
+    count = _number(config, clone, "clone-max", "clone_max", default=node_count)
+    per_node = _number(config, clone, "clone-node-max", "clone_node_max", default=1)
+    is_unique = parse_boolean(config.meta_value(clone, "globally-unique"), False)
+    if any(is_address(leaf) for leaf in clone.leaves()):
+        return  # Its instances are the shares of the clients, which a farm distributes by itself.
+    if is_unique:
+        raise Unsupported(msg("pacemaker.unique_clone", "hasys has no globally unique clones"))
+    if count < node_count or per_node < 1:
+        raise Unsupported(
+            msg(
+                "pacemaker.clone_max",
+                "has {count} instances, but hasys would run one on each of {nodes} nodes; ban it from the other nodes",
+                count=count if per_node else 0,
+                nodes=node_count,
+            )
+        )
