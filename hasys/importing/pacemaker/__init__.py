@@ -72,7 +72,7 @@ def translate(
     if not _is_xml(text) and not has_statement(text):
         raise Refused(
             msg(
-                "pacemaker.unknown_format",
+                "pacemaker_import.unknown_format",
                 "expected the output of 'cibadmin --query', 'pcs cluster cib' or 'crm configure show'",
             )
         )
@@ -90,7 +90,7 @@ def translate(
         result.omit(primitive.line, primitive.id, error.reason, error.severity)
     for sensor in sensors:
         if sensor.primitive.id not in result.resources:
-            reason = msg("pacemaker.sensor_unused", "no rule of an imported resource tests its attribute")
+            reason = msg("pacemaker_import.sensor_unused", "no rule of an imported resource tests its attribute")
             result.omit(sensor.primitive.line, sensor.primitive.id, reason, Severity.HARMLESS)
     report_leftovers(config, result)
     result.finish()
@@ -126,13 +126,17 @@ def _build_members(
             except Unsupported:
                 if not include_inactive:
                     raise
-                text = msg("pacemaker.included_inactive", "is stopped or unmanaged in Pacemaker, but hasys starts it")
+                text = msg(
+                    "pacemaker_import.included_inactive", "is stopped or unmanaged in Pacemaker, but hasys starts it"
+                )
                 result.record_behavior_difference(text, primitive.line)
             member = build_member(config, primitive, locations)
             spec = member.translation.spec
             claim = spec.get("address", "").partition("/")[0] or spec.get("unit", "")
             if claim and (other := claims.setdefault(claim, primitive)) is not primitive:
-                raise Unsupported(msg("pacemaker.claimed", "{other} also uses {value}", other=other.id, value=claim))
+                raise Unsupported(
+                    msg("pacemaker_import.claimed", "{other} also uses {value}", other=other.id, value=claim)
+                )
             members[primitive] = member
         except Unsupported as error:
             refused[primitive] = error

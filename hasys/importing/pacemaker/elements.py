@@ -53,16 +53,20 @@ def parse_xml(text: str, first_line: int = 1) -> Element:
 
     def refuse(line: int, reason: str) -> Refused:
         return Refused(
-            msg("pacemaker.invalid_xml", "line {line}: invalid XML ({reason})", line=line + offset, reason=reason)
+            msg(
+                "pacemaker_import.invalid_xml", "line {line}: invalid XML ({reason})", line=line + offset, reason=reason
+            )
         )
 
     def on_start(tag: str, attributes: dict[str, str]) -> None:
         if len(stack) > MAX_DEPTH:
-            raise refuse(parser.CurrentLineNumber, msg("pacemaker.xml_too_deep", "the elements are nested too deeply"))
+            raise refuse(
+                parser.CurrentLineNumber, msg("pacemaker_import.xml_too_deep", "the elements are nested too deeply")
+            )
         stack.append(stack[-1].add(tag, parser.CurrentLineNumber + offset, attributes))
 
     def on_doctype(*_: object) -> None:
-        raise refuse(parser.CurrentLineNumber, msg("pacemaker.xml_doctype", "a CIB has no DOCTYPE; remove it"))
+        raise refuse(parser.CurrentLineNumber, msg("pacemaker_import.xml_doctype", "a CIB has no DOCTYPE; remove it"))
 
     parser.StartElementHandler = on_start
     parser.EndElementHandler = lambda _: stack.pop()

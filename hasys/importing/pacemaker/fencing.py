@@ -54,7 +54,7 @@ def write_fencing(config: Configuration, locations: LocationEvaluator, result: P
     action = config.properties.value("stonith-action")
     timeout = parse_seconds(config.properties.value("stonith-timeout"))
     if not config.properties.flag("fencing-enabled", config.properties.flag("stonith-enabled", True)):
-        reason = msg("pacemaker.stonith_disabled", "is not used, because stonith-enabled is false")
+        reason = msg("pacemaker_import.stonith_disabled", "is not used, because stonith-enabled is false")
         for item in primitives:
             result.omit(item.line, item.id, reason, Severity.HARMLESS)
         for level in config.fencing_levels:
@@ -74,12 +74,12 @@ def write_fencing(config: Configuration, locations: LocationEvaluator, result: P
     ]
     for device in devices.values():
         if device.primitive.id not in result.resources:
-            reason = msg("pacemaker.device_unused", "fences none of the nodes")
+            reason = msg("pacemaker_import.device_unused", "fences none of the nodes")
             result.omit(device.primitive.line, device.primitive.id, reason)
     if unfenced:
         result.record_behavior_difference(
             msg(
-                "pacemaker.no_fencing",
+                "pacemaker_import.no_fencing",
                 "no fence device is imported for {names}, so a failover relies on the lease alone; add a watchdog",
                 names=", ".join(unfenced),
             )
@@ -101,12 +101,12 @@ def _read_device(
         ignored = ("hostname", "interface", "passwd_method", "ipmitool")
         options = {_GLUE_IPMI_OPTIONS.get(name, name): value for name, value in options.items() if name not in ignored}
         options |= lanplus
-        text = msg("pacemaker.glue_ipmi", "external/ipmi is replaced by fence_ipmilan; install fence-agents")
+        text = msg("pacemaker_import.glue_ipmi", "external/ipmi is replaced by fence_ipmilan; install fence-agents")
         result.record_behavior_difference(text, primitive.line)
     if not agent.startswith("fence_") or agent in _NOT_POWER or config.meta_value(primitive, "provides") == "unfencing":
         raise Unsupported(
             msg(
-                "pacemaker.unsupported_fence_agent",
+                "pacemaker_import.unsupported_fence_agent",
                 "hasys cannot fence with {agent}; use a power device from fence-agents, or a watchdog",
                 agent=agent,
             )
@@ -122,7 +122,9 @@ def _read_device(
         # Such a device reaches one machine, so running it for any other node would power off the wrong one.
         outlet = options.get("plug") or options.get("port") or options.get("domain", "")
         if outlet.lower() not in (node.name.lower() for node in config.nodes):
-            raise Unsupported(msg("pacemaker.no_fence_target", "does not say which node it fences; set pcmk_host_list"))
+            raise Unsupported(
+                msg("pacemaker_import.no_fence_target", "does not say which node it fences; set pcmk_host_list")
+            )
         targets = {outlet.lower(): outlet}
     is_off = "off" in (options.pop("pcmk_reboot_action", ""), options.pop("action", ""))
     timeouts = [parse_seconds(options.pop(name, "")) for name in ("pcmk_reboot_timeout", "pcmk_off_timeout")]
@@ -135,7 +137,7 @@ def _read_device(
     check_spec("Fencing", {"agent": agent, "options": options})
     for operation in primitive.operations:
         if operation.name == "monitor":
-            reason = msg("pacemaker.device_monitor", "hasys does not monitor fence devices")
+            reason = msg("pacemaker_import.device_monitor", "hasys does not monitor fence devices")
             result.omit(operation.line, f"{primitive.id} op monitor", reason)
     runners = list(locations.evaluate(primitive, result).scores)
     timeout = max(filter(None, timeouts), default=None)
@@ -165,7 +167,7 @@ def _levels(
         names = list(dict.fromkeys(name.strip() for name in level.get("devices").split(",")))
         # The other devices of a level would succeed without the missing one, and leave a power supply on.
         if missing := [name for name in names if name not in devices]:
-            reason = msg("pacemaker.other_not_imported", "{name} is not imported", name=missing[0])
+            reason = msg("pacemaker_import.other_not_imported", "{name} is not imported", name=missing[0])
             result.omit(level.line, f"fencing-level {level.get('index')}", reason, Severity.FENCING)
         elif all(_can_fence(devices[name], node) for name in names):
             levels.append([devices[name] for name in names])
@@ -201,7 +203,7 @@ def _write_node(
         result.resources.setdefault(device.primitive.id, Target("", name, "Fencing"))
     result.record_behavior_difference(
         msg(
-            "pacemaker.fence_wait",
+            "pacemaker_import.fence_wait",
             "groups wait at most 24 hours for a successful fence, and groups that have only addresses do not wait",
         )
     )

@@ -88,7 +88,7 @@ class _GroupWriter:
         if len({member.primitive.lineage()[-1] for member in members}) > 1:
             self._note(
                 msg(
-                    "pacemaker.merged",
+                    "pacemaker_import.merged",
                     "colocated resources form one group, which fails over or stays down as a whole if one fails",
                 )
             )
@@ -132,7 +132,7 @@ class _GroupWriter:
             item.translation = merged[drbd] or item.translation
             self._note(
                 msg(
-                    "pacemaker.replicated_volume",
+                    "pacemaker_import.replicated_volume",
                     "DRBD and its file system become a ReplicatedVolume with its own timeouts; bring DRBD up at boot "
                     "('systemctl enable drbd'), and remove the crm-fence-peer handlers from its configuration",
                 ),
@@ -156,7 +156,7 @@ class _GroupWriter:
                 self._result.resources.setdefault(sensor.primitive.id, Target(self._name, name, "Monitor"))
                 self._note(
                     msg(
-                        "pacemaker.sensor",
+                        "pacemaker_import.sensor",
                         "becomes a monitor with its own timeouts; if it fails on every node, the group keeps running",
                     ),
                     sensor.primitive.line,
@@ -169,7 +169,7 @@ class _GroupWriter:
             gates += [name] if is_mandatory and farm not in self._waiting_farms else []
             self._note(
                 msg(
-                    "pacemaker.with_farm",
+                    "pacemaker_import.with_farm",
                     "a colocation with a clone becomes a monitor; if the clone runs nowhere, the group keeps running",
                 )
             )
@@ -207,7 +207,7 @@ class _GroupWriter:
             return {}
         self._note(
             msg(
-                "pacemaker.farm_address",
+                "pacemaker_import.farm_address",
                 "a cloned address becomes the address of a farm, which needs a network that forwards multicast frames",
             )
         )
@@ -235,14 +235,14 @@ class _GroupWriter:
         ):
             self._note(
                 msg(
-                    "pacemaker.no_failback",
+                    "pacemaker_import.no_failback",
                     "the promoted instance stays on its node until a failure; Pacemaker follows the promotion scores",
                 )
             )
         elif preference > stickiness and stickiness < INFINITY:
             self._note(
                 msg(
-                    "pacemaker.failback",
+                    "pacemaker_import.failback",
                     "the preference outweighs the stickiness, so the group fails back, but only after one quiet minute",
                 )
             )
@@ -250,7 +250,7 @@ class _GroupWriter:
         elif stickiness <= 0:
             self._note(
                 msg(
-                    "pacemaker.no_rebalancing",
+                    "pacemaker_import.no_rebalancing",
                     "without stickiness Pacemaker may rebalance groups, but hasys never does",
                 )
             )

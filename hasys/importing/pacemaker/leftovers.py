@@ -49,7 +49,7 @@ def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
     if len(config.nodes) == 2 or (setting and setting.value.lower() != "stop"):
         result.record_behavior_difference(
             msg(
-                "pacemaker.quorum",
+                "pacemaker_import.quorum",
                 "hasys stops the groups without a majority, whatever no-quorum-policy says; two nodes need a witness "
                 "or a two-node policy (see 'hasys docs two-nodes')",
             ),
@@ -57,13 +57,13 @@ def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
         )
     result.record_behavior_difference(
         msg(
-            "pacemaker.recovery",
+            "pacemaker_import.recovery",
             "hasys restarts only the resource that failed, not those after it, and forgets failures by itself",
         )
     )
     result.record_behavior_difference(
         msg(
-            "pacemaker.stop_first",
+            "pacemaker_import.stop_first",
             "Pacemaker must not manage these resources alongside hasys; stop it first, or use 'hasys adopt pacemaker'",
         )
     )
@@ -77,9 +77,11 @@ def _report(settings: Settings, owner: str, result: PacemakerImport, *, is_label
         value = "false" if value in ("off", "no") else "true" if value in ("on", "yes") else value
         reason, severity = no_equivalent(), Severity.SETTING
         if name in ("standby", "maintenance", "maintenance-mode") and parse_boolean(value, False):
-            reason = msg("pacemaker.state", "is a state, not a field; use 'hasys drain' or 'hasys maintenance'")
+            reason = msg("pacemaker_import.state", "is a state, not a field; use 'hasys drain' or 'hasys maintenance'")
         elif name == "failure-timeout":
-            reason = msg("pacemaker.failure_timeout", "hasys retries a node ten minutes after the group failed there")
+            reason = msg(
+                "pacemaker_import.failure_timeout", "hasys retries a node ten minutes after the group failed there"
+            )
         elif name in _INTERNAL or _DEFAULTS.get(name) == value or is_label:
-            reason, severity = msg("pacemaker.not_needed", "is not needed in hasys"), Severity.HARMLESS
+            reason, severity = msg("pacemaker_import.not_needed", "is not needed in hasys"), Severity.HARMLESS
         result.omit(setting.line, f"{owner} {name}", reason, severity)

@@ -120,7 +120,7 @@ class LocationEvaluator:
             if location.id.startswith(("cli-", "drbd-fence-by-handler")):
                 report.record_behavior_difference(
                     msg(
-                        "pacemaker.temporary_location",
+                        "pacemaker_import.temporary_location",
                         "this constraint comes from a manual move or from DRBD's fence handler, and becomes permanent; "
                         "remove it first if it is obsolete",
                     ),
@@ -130,7 +130,9 @@ class LocationEvaluator:
             for rule in rules:
                 role = parse_role(rule.get("role")) or location.role if rule else location.role
                 if role in (PROMOTED, UNPROMOTED) and not is_promotable:
-                    reason = msg("pacemaker.role_not_promotable", "has no effect, because the resource has no roles")
+                    reason = msg(
+                        "pacemaker_import.role_not_promotable", "has no effect, because the resource has no roles"
+                    )
                     report.omit(location.line, location.id, reason, Severity.HARMLESS)
                     continue
                 scores = self._rule_scores(location, rule, placement, report) if rule else self._plain(location, report)
@@ -148,7 +150,7 @@ class LocationEvaluator:
             node.name: location.score for node in self._config.nodes if node.name.lower() == location.node.lower()
         }
         if not scores:
-            reason = msg("pacemaker.unknown_node", "{name} is not a node of the cluster", name=location.node)
+            reason = msg("pacemaker_import.unknown_node", "{name} is not a node of the cluster", name=location.node)
             report.omit(location.line, location.id, reason, Severity.HARMLESS)
         return scores
 

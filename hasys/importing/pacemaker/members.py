@@ -55,7 +55,7 @@ def check_is_active(config: Configuration, primitive: Resource) -> None:
     }
     for cause in (cause for cause, applies in causes.items() if applies):
         reason = msg(
-            "pacemaker.inactive",
+            "pacemaker_import.inactive",
             "has {setting}, but hasys would start and manage it; to accept that, use --include-inactive",
             setting=cause,
         )
@@ -72,7 +72,7 @@ def build_member(config: Configuration, primitive: Resource, locations: Location
     )
     placement = locations.evaluate(primitive, report, is_promotable=mode is Mode.PROMOTABLE)
     if not set(placement.scores) - placement.unpromotable:
-        raise Unsupported(msg("pacemaker.no_node", "the location constraints leave no node for it"))
+        raise Unsupported(msg("pacemaker_import.no_node", "the location constraints leave no node for it"))
     if primitive.clone and mode is not Mode.SINGLE:
         _check_instances(config, primitive, primitive.clone, len(placement.scores))
     default = config.properties.value("default-resource-stickiness")
@@ -82,9 +82,9 @@ def build_member(config: Configuration, primitive: Resource, locations: Location
 
 def _check_agent(config: Configuration, primitive: Resource) -> None:
     if primitive.tag == "undefined":
-        raise Unsupported(msg("pacemaker.undefined", "is used, but has no valid definition in the file"))
+        raise Unsupported(msg("pacemaker_import.undefined", "is used, but has no valid definition in the file"))
     if primitive.tag == "bundle":
-        raise Unsupported(msg("pacemaker.bundle", "hasys has no bundles; run the container with its OCF agent"))
+        raise Unsupported(msg("pacemaker_import.bundle", "hasys has no bundles; run the container with its OCF agent"))
     if reason := config.obstacles.get(primitive):
         raise Unsupported(reason)
     file_system = setting.value if (setting := primitive.parameters.pairs.get("fstype")) else ""
@@ -96,7 +96,7 @@ def _check_agent(config: Configuration, primitive: Resource) -> None:
     ):
         raise Unsupported(
             msg(
-                "pacemaker.needs_pacemaker",
+                "pacemaker_import.needs_pacemaker",
                 "{name} depends on Corosync or on the daemons of Pacemaker",
                 name="remote-node" if is_guest else file_system or primitive.agent,
             )
@@ -118,10 +118,14 @@ def _mode_of(config: Configuration, primitive: Resource) -> Mode:
     config.meta(clone, "promoted-node-max", "master-node-max", "notify")
     if promoted != 1:
         raise Unsupported(
-            msg("pacemaker.promoted_max", "has {count} promoted instances, but hasys has exactly one", count=promoted)
+            msg(
+                "pacemaker_import.promoted_max",
+                "has {count} promoted instances, but hasys has exactly one",
+                count=promoted,
+            )
         )
     if len(clone.leaves()) > 1:
-        raise Unsupported(msg("pacemaker.promotable_group", "hasys cannot promote a cloned group"))
+        raise Unsupported(msg("pacemaker_import.promotable_group", "hasys cannot promote a cloned group"))
     return Mode.PROMOTABLE
 
 
@@ -133,11 +137,11 @@ def _check_instances(config: Configuration, primitive: Resource, clone: Resource
     if any(is_address(leaf) for leaf in clone.leaves()):
         return  # Its instances are the shares of the clients, which a farm distributes by itself.
     if is_unique:
-        raise Unsupported(msg("pacemaker.unique_clone", "hasys has no globally unique clones"))
+        raise Unsupported(msg("pacemaker_import.unique_clone", "hasys has no globally unique clones"))
     if count < node_count or per_node < 1:
         raise Unsupported(
             msg(
-                "pacemaker.clone_max",
+                "pacemaker_import.clone_max",
                 "has {count} instances, but hasys would run one on each of {nodes} nodes; ban it from the other nodes",
                 count=count if per_node else 0,
                 nodes=node_count,

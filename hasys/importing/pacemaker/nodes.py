@@ -25,7 +25,7 @@ def resolve_nodes(
     if unknown := [name for name in renamed if name not in names and is_declared]:
         raise Refused(
             msg(
-                "pacemaker.unknown_renamed_node",
+                "pacemaker_import.unknown_renamed_node",
                 "the file has no node {name!r}; its nodes are {names}",
                 name=unknown[0],
                 names=", ".join(names),
@@ -37,23 +37,27 @@ def resolve_nodes(
     if ambiguous or (extra and missing):
         raise Refused(
             msg(
-                "pacemaker.node_mapping_needed",
+                "pacemaker_import.node_mapping_needed",
                 "cannot match the nodes {names} to nodes of hasys; name each one with --rename-node OLD=NEW",
                 names=", ".join(ambiguous or [node.name for node in missing]),
             )
         )
     if not given and not is_declared and len(nodes) < 2:
-        raise Refused(msg("pacemaker.nodes_needed", "the file does not list the nodes; name each one with --node"))
+        raise Refused(
+            msg("pacemaker_import.nodes_needed", "the file does not list the nodes; name each one with --node")
+        )
     if not given and not is_declared:
         result.record_behavior_difference(
             msg(
-                "pacemaker.nodes_inferred",
+                "pacemaker_import.nodes_inferred",
                 "the file does not list the nodes, so those that it mentions are used ({names}); see --node",
                 names=", ".join(names),
             )
         )
     for node in missing:
-        result.omit(node.line, node.name, msg("pacemaker.node_not_given", "is not among the nodes given with --node"))
+        result.omit(
+            node.line, node.name, msg("pacemaker_import.node_not_given", "is not among the nodes given with --node")
+        )
     originals = {label: name for name, label in renamed.items()}
     config.nodes = [node for node in nodes if node not in missing]
     config.nodes += [Node(originals.get(name, name), name, 0, Settings()) for name in extra]
@@ -62,7 +66,7 @@ def resolve_nodes(
         if result.nodes[node.name] != node.name:
             result.record_behavior_difference(
                 msg(
-                    "pacemaker.node_renamed",
+                    "pacemaker_import.node_renamed",
                     "node {old} is called {new} in hasys; parameters that contain the name are not changed",
                     old=node.name,
                     new=result.nodes[node.name],

@@ -83,7 +83,7 @@ def plan_groups(
     result.merge(attempt.report)
     for link in links:
         if link.dependent in members and link.primary not in members:
-            reason = msg("pacemaker.other_not_imported", "{name} is not imported", name=link.primary.id)
+            reason = msg("pacemaker_import.other_not_imported", "{name} is not imported", name=link.primary.id)
             # A resource that stays behind in Pacemaker could meet this one on a node.
             is_lost = link.relation.score == -INFINITY and refused[link.primary].severity is Severity.RESOURCE
             severity = Severity.CONSTRAINT if is_lost else Severity.HARMLESS
@@ -107,7 +107,7 @@ def _links(config: Configuration, known: set[Resource], result: PacemakerImport)
             pair for pair in itertools.product(dependents, primaries) if {*pair} <= known and pair[0] is not pair[1]
         ]
         if not pairs or (relation.score == 0 and not relation.is_order):
-            reason = msg("pacemaker.no_effect", "has no effect on the imported resources")
+            reason = msg("pacemaker_import.no_effect", "has no effect on the imported resources")
             result.omit(relation.line, relation.id, reason, Severity.HARMLESS)
         elif relation.is_symmetrical and {relation.dependent_state, relation.primary_state} <= {*_STOPPING}:
             # "Stop A, then B" is the same constraint as "start B, then A".
@@ -138,7 +138,9 @@ def _refuse_dependents(
     for primary in pending:
         for dependent in dependents.get(primary, ()):
             if members.pop(dependent, None):
-                reason = msg("pacemaker.needs_refused", "depends on {name}, which is not imported", name=primary.id)
+                reason = msg(
+                    "pacemaker_import.needs_refused", "depends on {name}, which is not imported", name=primary.id
+                )
                 refused[dependent] = Unsupported(reason, refused[primary].severity)
                 pending.append(dependent)
 
@@ -208,12 +210,17 @@ class _Attempt:
         first, *others = (member.placement.scores for member in group.members)
         group.nodes = [node for node in first if all(node in scores for scores in others)]
         if not set(group.nodes).difference(*(member.placement.unpromotable for member in group.members)):
-            reason = msg("pacemaker.no_common_node", "has no node in common with the resources that it must run with")
+            reason = msg(
+                "pacemaker_import.no_common_node", "has no node in common with the resources that it must run with"
+            )
             self.failures |= dict.fromkeys((member.primitive for member in group.members), reason)
         elif group.is_farm and any(len(member.placement.scores) > len(group.nodes) for member in group.members):
             self._note(
                 group.members[0].primitive.line,
-                msg("pacemaker.farm_nodes", "colocated clones form one farm, which runs only on their common nodes"),
+                msg(
+                    "pacemaker_import.farm_nodes",
+                    "colocated clones form one farm, which runs only on their common nodes",
+                ),
             )
 
     def _note(self, line: int, text: str) -> None:
@@ -233,7 +240,7 @@ class _Attempt:
         group, other = self._group_of[dependent], self._group_of[primary]
         if member.mode is Mode.PROMOTABLE and relation.dependent_state != "promote":
             reason = msg(
-                "pacemaker.order_of_instances",
+                "pacemaker_import.order_of_instances",
                 "only the promotion waits, because hasys starts the unpromoted instances independently",
             )
             self.report.omit(
@@ -260,7 +267,7 @@ class _Attempt:
             self._note(
                 relation.line,
                 msg(
-                    "pacemaker.needs_start_only",
+                    "pacemaker_import.needs_start_only",
                     "an order between groups controls only the start; a group keeps running when the other one stops",
                 ),
             )
@@ -292,7 +299,7 @@ class _Attempt:
             self._members[link.dependent] in reachable(self._after, self._members[link.primary])
         )
         if not is_reverse:
-            reason = msg("pacemaker.stop_order", "hasys always stops a group in the reverse of its start order")
+            reason = msg("pacemaker_import.stop_order", "hasys always stops a group in the reverse of its start order")
             self.report.omit(
                 relation.line, relation.id, reason, Severity.CONSTRAINT if relation.score else Severity.SETTING
             )
@@ -324,7 +331,7 @@ class _Attempt:
             if role:
                 self._add_rule(link, "apartFrom")
             reason = msg(
-                "pacemaker.with_instance",
+                "pacemaker_import.with_instance",
                 "the group runs on a node of {name}, but hasys does not check that its instance there is running",
                 name=primary.id,
             )

@@ -40,7 +40,7 @@ def read_configuration(root: Element, result: PacemakerImport) -> Configuration:
     if len(sections) != 1:
         raise Refused(
             msg(
-                "pacemaker.not_a_cib",
+                "pacemaker_import.not_a_cib",
                 "the XML is not a complete CIB; export one with 'cibadmin --query' or 'pcs cluster cib'",
             )
         )
@@ -48,7 +48,7 @@ def read_configuration(root: Element, result: PacemakerImport) -> Configuration:
 
 
 def no_equivalent() -> str:
-    return msg("pacemaker.no_equivalent", "has no equivalent in hasys")
+    return msg("pacemaker_import.no_equivalent", "has no equivalent in hasys")
 
 
 def matches_pattern(pattern: str, name: str) -> bool | None:
@@ -131,7 +131,9 @@ class _Reader:
                 name, value = item.get("name") or pair.get("name"), pair.get("value")
                 if settings.pairs.setdefault(name, Setting(value, item.line)).value != value:
                     reason = msg(
-                        "pacemaker.overridden", "the value in line {line} applies", line=settings.pairs[name].line
+                        "pacemaker_import.overridden",
+                        "the value in line {line} applies",
+                        line=settings.pairs[name].line,
                     )
                     self._result.omit(item.line, name, reason)
         return settings
@@ -158,7 +160,7 @@ class _Reader:
             if other.tag != "undefined" or resource.tag != "undefined":
                 raise Refused(
                     msg(
-                        "pacemaker.duplicate_id",
+                        "pacemaker_import.duplicate_id",
                         "line {line}: the id {id!r} is already used in line {other}; keep one definition",
                         line=element.line,
                         id=resource.id,
@@ -211,7 +213,7 @@ class _Reader:
     def _read_unreadable(self, element: Element) -> None:
         """Report a statement that was not understood, and refuse the resources that it may concern."""
         keyword, names = element.get("keyword"), element.get("names").split()
-        reason = msg("pacemaker.unreadable", "is not valid crm syntax; check it with 'crm configure load'")
+        reason = msg("pacemaker_import.unreadable", "is not valid crm syntax; check it with 'crm configure load'")
         subject = " ".join([keyword, *names[:1]]) if keyword else "?"
         severity = Severity.RESOURCE if keyword in ("primitive", "group", "clone", "ms") else Severity.CONSTRAINT
         self._result.omit(element.line, subject, reason, severity)
@@ -219,7 +221,7 @@ class _Reader:
             if name in self._config.resources:
                 self._obstruct(
                     [self._config.resources[name]],
-                    msg("pacemaker.in_unreadable", "line {line} names it and cannot be read", line=element.line),
+                    msg("pacemaker_import.in_unreadable", "line {line} names it and cannot be read", line=element.line),
                 )
 
     def _obstruct(self, resources: Iterable[Resource], reason: str) -> None:
@@ -343,7 +345,10 @@ class _Reader:
         for (item, members), (other, others) in itertools.pairwise(sets):
             if not parse_boolean(item.get("require-all"), True) and len(members) > 1:
                 self._result.record_behavior_difference(
-                    msg("pacemaker.require_all", "hasys waits for all resources of the set, not for any one of them"),
+                    msg(
+                        "pacemaker_import.require_all",
+                        "hasys waits for all resources of the set, not for any one of them",
+                    ),
                     item.line,
                 )
             firsts = members[-1:] if _is_sequential(item) else members
@@ -353,7 +358,7 @@ class _Reader:
 
 def unsupported_constraint(name: str, line: int) -> str:
     return msg(
-        "pacemaker.unsupported_constraint",
+        "pacemaker_import.unsupported_constraint",
         "must not run without the constraint {name} in line {line}, which hasys cannot express",
         name=name,
         line=line,
@@ -367,7 +372,7 @@ def _is_sequential(resource_set: Element) -> bool:
 def _too_large() -> Refused:
     return Refused(
         msg(
-            "pacemaker.too_large",
+            "pacemaker_import.too_large",
             "the configuration has more than {resources} resources or {pairs} related pairs; import it in parts",
             resources=MAX_RESOURCES,
             pairs=MAX_RELATIONS,

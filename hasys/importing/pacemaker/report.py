@@ -87,7 +87,7 @@ class PacemakerImport(ImportResult):
             path = f"{SECRET_DIRECTORY}/{name}-{suffix}.secret"
         self.record_behavior_difference(
             msg(
-                "pacemaker.secret_file",
+                "pacemaker_import.secret_file",
                 "secrets are not copied; on every node, write a line NAME=VALUE for {names} to {path}, with mode 0600",
                 names=", ".join(values),
                 path=path,

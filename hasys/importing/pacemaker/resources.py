@@ -63,7 +63,7 @@ def parameters_of(primitive: Resource) -> dict[str, Setting]:
         if item.parameters.conditional_lines:
             raise Unsupported(
                 msg(
-                    "pacemaker.conditional_parameters",
+                    "pacemaker_import.conditional_parameters",
                     "its parameters in line {line} depend on a rule, but they are the same on every node in hasys",
                     line=item.parameters.conditional_lines[0],
                 )
@@ -132,7 +132,7 @@ class _Translator:
     def translate(self) -> Translation:
         primitive = self._primitive
         if self._is_promotable and primitive.agent_class != "ocf":
-            raise Unsupported(msg("pacemaker.promotable_not_ocf", "only an OCF agent can be promoted"))
+            raise Unsupported(msg("pacemaker_import.promotable_not_ocf", "only an OCF agent can be promoted"))
         if is_address(primitive) and not self._is_promotable and (address := self._address()):
             kind, spec = "VirtualIP", address
         elif primitive.agent_class == "ocf":
@@ -144,7 +144,7 @@ class _Translator:
         else:
             raise Unsupported(
                 msg(
-                    "pacemaker.unsupported_class",
+                    "pacemaker_import.unsupported_class",
                     "hasys cannot run {agent}; use a systemd service, an OCF agent or an Application",
                     agent=primitive.agent,
                 )
@@ -179,12 +179,16 @@ class _Translator:
             special.append("ip")
         if special and self._in_farm:
             raise Unsupported(
-                msg("pacemaker.cloned_address", "the address of a farm has no equivalent of {name}", name=special[0])
+                msg(
+                    "pacemaker_import.cloned_address",
+                    "the address of a farm has no equivalent of {name}",
+                    name=special[0],
+                )
             )
         if special:
             self._note(
                 msg(
-                    "pacemaker.address_by_agent",
+                    "pacemaker_import.address_by_agent",
                     "the address stays with its OCF agent because of {name}, so a fence does not block it",
                     name=special[0],
                 )
@@ -198,14 +202,16 @@ class _Translator:
             prefix = usual_prefix
             self._note(
                 msg(
-                    "pacemaker.prefix_assumed",
+                    "pacemaker_import.prefix_assumed",
                     "hasys needs the network of the address, so /{prefix} is assumed; correct it if necessary",
                     prefix=prefix,
                 )
             )
         elif not prefix:
             prefix = host_prefix
-            self._note(msg("pacemaker.host_prefix", "the address has no netmask, so it is added as a host address"))
+            self._note(
+                msg("pacemaker_import.host_prefix", "the address has no netmask, so it is added as a host address")
+            )
         try:
             normalized = str(ipaddress.ip_interface(f"{address}/{prefix}"))
         except ValueError:
@@ -220,7 +226,7 @@ class _Translator:
             (self._secrets if is_secret(name, setting.value) else parameters)[name] = setting.value
         for name in [name for name in parameters if not re.fullmatch(r"[A-Za-z_]\w*", name, re.ASCII)]:
             del parameters[name]
-            reason = msg("pacemaker.unreadable_parameter", "is not a name that an agent can read as a parameter")
+            reason = msg("pacemaker_import.unreadable_parameter", "is not a name that an agent can read as a parameter")
             self._omit(self._parameters[name].line, name, reason)
         self._parameters = {}
         actions = ("start", "stop", "monitor", *(("promote", "demote", "notify") if self._is_promotable else ()))
@@ -234,7 +240,9 @@ class _Translator:
 
     def _unit(self) -> dict[str, Any]:
         if self._primitive.agent_class == "service":
-            self._note(msg("pacemaker.service_class", "a resource of the class service is run as a systemd unit"))
+            self._note(
+                msg("pacemaker_import.service_class", "a resource of the class service is run as a systemd unit")
+            )
         return {
             "unit": self._primitive.type.removesuffix(".service") + ".service",
             "startTimeout": format_seconds(self._timeout("start")),
@@ -246,7 +254,7 @@ class _Translator:
         path = name if name.startswith("/") else f"/etc/init.d/{name}"
         self._note(
             msg(
-                "pacemaker.init_script",
+                "pacemaker_import.init_script",
                 "hasys runs the init script itself, not through systemd, so that a fence reaches its processes",
             )
         )
@@ -262,7 +270,9 @@ class _Translator:
     def _is_enabled(self, operation: Operation) -> bool:
         if operation.settings.flag("enabled", True):
             return True
-        self._omit(operation.line, f"op {operation.name}", msg("pacemaker.disabled", "is disabled"), Severity.HARMLESS)
+        self._omit(
+            operation.line, f"op {operation.name}", msg("pacemaker_import.disabled", "is disabled"), Severity.HARMLESS
+        )
         return False
 
     def _interval(self, operation: Operation) -> float:
@@ -302,7 +312,9 @@ class _Translator:
         """Return the fields that say how often the resource is checked and restarted."""
         spec: dict[str, Any] = {}
         if self._monitor is None:
-            self._note(msg("pacemaker.not_monitored", "Pacemaker does not monitor this resource, but hasys does"))
+            self._note(
+                msg("pacemaker_import.not_monitored", "Pacemaker does not monitor this resource, but hasys does")
+            )
         else:
             interval = self._interval(self._monitor)
             spec["checkInterval"] = format_seconds(min(3600, max(0.1, interval)))
@@ -316,7 +328,7 @@ class _Translator:
         else:
             self._note(
                 msg(
-                    "pacemaker.unlimited_restarts",
+                    "pacemaker_import.unlimited_restarts",
                     "the group fails over after 3 consecutive restarts (restart.retries); Pacemaker restarts the "
                     "resource in place until a start fails",
                 )
@@ -335,7 +347,7 @@ class _Translator:
             self._config.meta(self._primitive, "migration-threshold")
             self._note(
                 msg(
-                    "pacemaker.native_address",
+                    "pacemaker_import.native_address",
                     "hasys restores a lost address at once, so the operations and the migration-threshold of an "
                     "address do not apply",
                 )
@@ -344,7 +356,9 @@ class _Translator:
         for operation in self._operations:
             label = f"op {operation.name}"
             if operation.name == "monitor" and operation is not self._operation("monitor"):
-                self._omit(operation.line, label, msg("pacemaker.one_monitor", "a resource has only one monitor"))
+                self._omit(
+                    operation.line, label, msg("pacemaker_import.one_monitor", "a resource has only one monitor")
+                )
             elif operation.name not in actions or operation is not self._operation(operation.name):
                 self._omit(operation.line, label, no_equivalent(), Severity.HARMLESS)
             else:
@@ -363,25 +377,27 @@ class _Translator:
             return
         if action == "stop":
             reason = msg(
-                "pacemaker.on_stop_failure",
+                "pacemaker_import.on_stop_failure",
                 "after a failed stop, hasys kills the processes of the group when failover.stopTimeout expires",
             )
         elif value in ("fence", "standby"):
             reason = msg(
-                "pacemaker.on_fail_node",
+                "pacemaker_import.on_fail_node",
                 "the group fails over, but the node keeps its other groups; see failover.rebootFailedNode",
             )
         else:
             reason = msg(
-                "pacemaker.on_fail_other",
+                "pacemaker_import.on_fail_other",
                 "hasys restarts a failed resource and then fails over; see failover.mode and 'hasys maintenance'",
             )
         self._omit(setting.line, f"{action} on-fail={to_dns_label(value, '?')}", reason)
 
 
 def invalid_value() -> str:
-    return msg("pacemaker.invalid_value", "the value is invalid or out of range, so the nearest or default one is used")
+    return msg(
+        "pacemaker_import.invalid_value", "the value is invalid or out of range, so the nearest or default one is used"
+    )
 
 
 def depends_on_rule() -> str:
-    return msg("pacemaker.depends_on_rule", "these settings depend on a rule, which hasys cannot evaluate")
+    return msg("pacemaker_import.depends_on_rule", "these settings depend on a rule, which hasys cannot evaluate")
