@@ -49,6 +49,10 @@ EXAMPLES: dict[str, list[str]] = {
     "import keepalived": [
         "hasys import keepalived /etc/keepalived/keepalived.conf --node n1 --node n2 > imported.yaml"
     ],
+    "import patroni": [
+        "hasys import patroni patroni.yml --dynamic dynamic.yml --node n1 --node n2 --leader n1 > db.yaml"
+    ],
+    "import safekit": ["hasys import safekit /opt/safekit/modules/shop --node n1 --node n2 --primary n1 > shop.yaml"],
     "import hasys-v5": [
         "hasys import hasys-v5 hasys_variable_opt.sh --node n1 --node n2 --group erp --cluster shop > erp.yaml"
     ],

@@ -104,7 +104,7 @@ COMMANDS = {
     "import": LazyCommand(
         "hasys.cli.commands.import_config",
         "import_",
-        msg("help_summary.import", "Convert keepalived or HA_SYS settings to manifests."),
+        msg("help_summary.import", "Convert another product's configuration to manifests."),
         _CONFIGURE,
     ),
     "try": LazyCommand(

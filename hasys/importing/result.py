@@ -10,10 +10,26 @@ from typing import Any
 import yaml
 
 from hasys.api.schema.string_formats import check_label as label_fault
+from hasys.api.schema.yaml_tree import scalar_type
 from hasys.model.coded_messages import concat, msg, transform_keeping_codes
 
 MAX_INPUT_CHARS = 256 * 1024
 """The maximum length of a configuration file. The longest real ones are a tenth of this."""
+
+
+class _PlainDumper(yaml.SafeDumper):
+    """A dumper that repeats a value that several objects share, because a manifest cannot have aliases."""
+
+    def ignore_aliases(self, data: object) -> bool:
+        return True
+
+
+def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
+    """Quote text such as ``1e9``, which PyYAML leaves plain but which a manifest reads as a number."""
+    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=None if scalar_type(text) == "text" else "'")
+
+
+_PlainDumper.add_representer(str, _represent_text)
 
 
 @dataclass
@@ -77,7 +93,7 @@ class ImportResult:
 
     def render_objects(self) -> str:
         """Return the objects as YAML. They must not contain messages, because the dumper rejects a coded string."""
-        body = yaml.safe_dump_all(self.objects, sort_keys=False, default_flow_style=None, width=110)
+        body = yaml.dump_all(self.objects, Dumper=_PlainDumper, sort_keys=False, default_flow_style=None, width=110)
         return body if self.objects else ""
 
 

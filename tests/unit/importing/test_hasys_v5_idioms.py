@@ -151,9 +151,18 @@ def test_ip_address_is_not_taken_for_interface(line: str) -> None:
 
 @pytest.mark.parametrize("product", ["keepalived", "hasys-v5"])
 @pytest.mark.parametrize(
-    "text", ["", "scope: shop\nrestapi:\n  listen: 0.0.0.0:8008\n", "<cib>\n</cib>\n", "PORT=80\n"]
+    ("text", "other"),
+    [("scope: shop\nrestapi:\n  listen: 0.0.0.0:8008\n", "patroni"), ("<cib>\n</cib>\n", "pacemaker")],
 )
-def test_file_of_another_product_is_refused(product: str, text: str) -> None:
+def test_file_of_another_product_is_refused(product: str, text: str, other: str) -> None:
+    result = run_import(product, text)
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert has_message(result.stderr, "cli_import.other_product", product=other)
+
+
+@pytest.mark.parametrize("product", ["keepalived", "hasys-v5"])
+@pytest.mark.parametrize("text", ["", "PORT=80\n"])
+def test_file_of_no_product_is_refused(product: str, text: str) -> None:
     result = run_import(product, text)
     assert (result.exit_code, result.stdout) == (1, "")
     assert has_message(

@@ -28,6 +28,7 @@ _VARIABLE_PREFIXES = ("HA_", "HB_", "HM_", "DSYNC_", "SHARED_DISK_", "FAILOVER_"
 FAST_PROFILE_MAX_SECONDS, DEFAULT_PROFILE_MAX_SECONDS = 0.8, 3.0
 """The longest failure detection times of HA_SYS for which the profiles ``fast`` and ``default`` are the closest."""
 GATE_MONITOR_NAME, DEFAULT_GATE_INTERVAL = "failover-condition", "5s"
+UNMOUNT_TIMEOUT_VARIABLE = "SHARED_DISK_MANAGEMENT_WAIT_TIME"
 MIN_INTERVAL_SECONDS = 0.2
 """The shortest interval that a monitor can have."""
 _LOG_EXAMPLE = "log: {size: 10MiB, keep: 3}"
@@ -106,9 +107,8 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
     _translate_heartbeat(result, settings, options)
     _report_init_command(result, settings, options)
     for name, setting in settings.items():
-        hint = next(
-            (hint for prefix, hint in _HINTS_BY_PREFIX.items() if name.startswith(prefix)),
-            msg("import_v5.no_equivalent", "no equivalent setting; 'hasys get -o yaml' shows the available settings"),
+        hint = hint_for(name) or msg(
+            "import_v5.no_equivalent", "no equivalent setting; 'hasys get -o yaml' shows the available settings"
         )
         result.record_untranslated(
             msg(
@@ -123,6 +123,11 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
     return result
 
 
+def hint_for(name: str) -> str:
+    """Return the equivalent in hasys of a variable or a script of HA_SYS that is not translated, or ""."""
+    return next((hint for prefix, hint in _HINTS_BY_PREFIX.items() if name.startswith(prefix)), "")
+
+
 def is_settings_file(text: str) -> bool:
     """Return whether the text assigns at least one variable of HA_SYS."""
     return any(
@@ -131,7 +136,7 @@ def is_settings_file(text: str) -> bool:
 
 
 def _translate_disk(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
-    timeout = _pop_duration(result, settings, "SHARED_DISK_MANAGEMENT_WAIT_TIME")
+    timeout = _pop_duration(result, settings, UNMOUNT_TIMEOUT_VARIABLE)
     if options.device and options.mount_point:
         spec: dict[str, object] = {"device": options.device, "mountPoint": options.mount_point}
         if timeout is not None:
@@ -139,7 +144,7 @@ def _translate_disk(result: ImportResult, settings: dict[str, Assignment], optio
         result.add_object("SharedDisk", "shared-disk", spec, options.group)
     elif timeout is not None:
         result.record_untranslated(
-            "SHARED_DISK_MANAGEMENT_WAIT_TIME",
+            UNMOUNT_TIMEOUT_VARIABLE,
             msg(
                 "import_v5.disk_required",
                 "specify the disk with --device and --mount-point, or set spec.unmountTimeout: {timeout} on "

@@ -1,0 +1,114 @@
+"""Read the input of ``hasys import``, and choose or check the importer from its content."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from hasys.cli.manifest_sources import read_manifest_files
+from hasys.importing import detection, sources
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+
+_META_KEY = "hasys.cli.import_input"
+
+
+@dataclass(frozen=True, slots=True)
+class ImportInput:
+    """One file, or the ``files`` of a directory or an archive."""
+
+    name: str
+    text: str = ""
+    files: sources.Files | None = None
+
+    @property
+    def products(self) -> list[str]:
+        return detection.detect_text(self.text) if self.files is None else detection.detect_files(self.files)
+
+
+def read_input(ctx: click.Context, argument: str) -> ImportInput:
+    """Return the input that an argument names. It is read only once, because it may be a pipe."""
+    inputs: dict[str, ImportInput] = ctx.meta.setdefault(_META_KEY, {})
+    if argument not in inputs:
+        inputs[argument] = _read(argument)
+    return inputs[argument]
+
+
+def _read(argument: str) -> ImportInput:
+    path = Path(argument)
+    try:
+        if argument != "-" and path.is_dir():
+            main_file = detection.find_main_file(path)
+            if main_file is None:
+                return ImportInput(argument, files=sources.read_directory(path))
+            argument = str(main_file)
+        elif argument != "-" and sources.is_archive(path):
+            return ImportInput(argument, files=sources.read_archive(path))
+    except OSError as error:
+        raise Refused(f"{argument}: {error.strerror}") from None
+    [(name, text)] = read_manifest_files([argument])
+    return ImportInput(name, text)
+
+
+def read_own_input(argument: str) -> ImportInput:
+    """Return the input of the current ``hasys import`` command. Raise ``Refused`` if it is for another one."""
+    ctx = click.get_current_context()
+    source = read_input(ctx, argument)
+    products = source.products
+    if products and ctx.command.name not in products:
+        raise Refused(
+            msg(
+                "cli_import.other_product",
+                "{name} looks like the configuration of another product; use 'hasys import {product}'",
+                name=source.name,
+                product=products[0],
+            )
+        )
+    return source
+
+
+class DetectingGroup(click.Group):
+    """A group of importers that chooses one by the input if the command line names none."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        position = None if ctx.resilient_parsing or {"-h", "--help"} & set(args) else self._find_operand(args)
+        operand = "" if position is None else args[position]
+        # A word that is neither a file nor a path is a mistyped command, for which click has the better message.
+        is_input = operand == "-" or os.path.lexists(operand) or set(operand) & {".", os.sep}
+        if is_input and operand not in self.commands:
+            args = [self._detect(ctx, operand), *args]
+        return super().parse_args(ctx, args)
+
+    def _find_operand(self, args: list[str]) -> int | None:
+        """Return the position of the first argument that is neither an option nor the value of one."""
+        takes_value = {
+            name
+            for command in self.commands.values()
+            for parameter in command.params
+            if isinstance(parameter, click.Option) and not parameter.is_flag
+            for name in parameter.opts
+        }
+        for position, argument in enumerate(args):
+            is_value = position > 0 and args[position - 1] in takes_value
+            if not is_value and (argument == "-" or not argument.startswith("-")):
+                return position
+        return None
+
+    def _detect(self, ctx: click.Context, operand: str) -> str:
+        source = read_input(ctx, operand)
+        products = source.products
+        if len(products) != 1:
+            raise Refused(
+                msg(
+                    "cli_import.undetected",
+                    "cannot tell which product {name} belongs to; name it, as in 'hasys import PRODUCT {argument}', "
+                    "with one of {products}",
+                    name=source.name,
+                    argument=operand,
+                    products=", ".join(products or sorted(self.commands)),
+                )
+            )
+        return products[0]

@@ -1,0 +1,49 @@
+"""Detect the product to which a configuration belongs. Products are named like their ``hasys import`` commands."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+from hasys.importing import hasys_v5, pacemaker, patroni, safekit
+from hasys.importing.hasys_v5.installation import SETTINGS_FILE
+from hasys.importing.sources import Files, find_file
+
+_KEEPALIVED = re.compile(
+    r"^[ \t]*(?:@\S+[ \t]+)?"
+    r"(?:vrrp_(?:instance|sync_group|script)|virtual_server|global_defs|include[rmwba]?)(?:[ \t{]|$)",
+    re.MULTILINE,
+)
+_PACEMAKER = re.compile(
+    r"<(?:cib|primitive)[\s>]|^[ \t]*(?:(?:sudo +)?crm +configure +)?primitive[ \t]"
+    r"|^[ \t]*(?:sudo +)?pcs[ \t]|^Cluster Name:",
+    re.MULTILINE,
+)
+_TESTS: dict[str, Callable[[str], object]] = {
+    "safekit": safekit.is_configuration,
+    "pacemaker": _PACEMAKER.search,
+    "keepalived": _KEEPALIVED.search,
+    "patroni": patroni.is_configuration,
+    "hasys-v5": hasys_v5.is_settings_file,
+}
+_MAIN_FILES = ("keepalived.conf", "cib.xml", "patroni.yml", "patroni.yaml", "config.yml")
+
+
+def detect_text(text: str) -> list[str]:
+    """Return the products whose configuration the text could be, beginning with the most likely."""
+    products = [product for product, test in _TESTS.items() if test(text)]
+    # Statements of the crm shell such as "group" and "user" also occur in other files, so they decide only last.
+    return products or (["pacemaker"] if pacemaker.looks_like_cib(text) or pacemaker.looks_like_crm(text) else [])
+
+
+def detect_files(files: Files) -> list[str]:
+    """Return the products whose directory or archive has these files."""
+    names = {"safekit": safekit.CONFIG_FILE, "hasys-v5": SETTINGS_FILE}
+    return [product for product, name in names.items() if find_file(files, name)]
+
+
+def find_main_file(directory: Path) -> Path | None:
+    """Return the configuration file in a directory such as /etc/keepalived, if there is exactly one."""
+    paths = [directory / name for name in _MAIN_FILES if (directory / name).is_file()]
+    return paths[0] if len(paths) == 1 else None

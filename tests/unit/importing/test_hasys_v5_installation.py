@@ -1,0 +1,90 @@
+"""Tests for the import of a whole installation of HA_SYS."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.importing.hasys_v5 import ImportOptions
+from hasys.importing.hasys_v5.installation import translate_installation
+from hasys.importing.result import ImportResult
+from hasys.model.errors import Refused
+from tests.support.cli.import_results import specs, validation_errors
+from tests.support.cli.import_samples import HA_SYS_INSTALLATION
+from tests.support.messages import has_message, pattern
+
+OPTIONS = ImportOptions("erp", ["n1", "n2"])
+
+
+def translate(files: dict[str, str | None]) -> ImportResult:
+    result = translate_installation({"hasys_variable_opt.sh": "HB_LOG_SIZE=1", **files}, "/opt/ha", OPTIONS)
+    assert validation_errors(result) == []
+    return result
+
+
+def test_scripts_become_resources_in_their_start_order() -> None:
+    result = translate({**HA_SYS_INSTALLATION})
+    imported = specs(result)
+    assert imported["VirtualIP/ip-192-0-2-106"] == {"address": "192.0.2.106/24", "interface": "eth0"}
+    assert imported["SharedDisk/erp"] == {
+        "device": "/dev/disk/by-id/wwn-1", "mountPoint": "/erp", "fsType": "xfs", "options": ["noatime"],
+        "unmountTimeout": "60s",
+    }  # fmt: skip
+    assert imported["ReplicatedVolume/replica"]["drbdResource"] == "r0"
+    assert imported["SystemdUnit/erp-db"]["after"] == ["ip-192-0-2-106", "erp", "replica"]
+    application = imported["Application/erp-2"]
+    assert application["after"] == ["erp-db"]
+    assert application["stop"]["command"] == ["/opt/ha/scripts/erp_stop.sh"]
+    assert imported["Monitor/check"] == {"process": {"names": ["erpd"], "patterns": ["*ora_pmon*"]}, "action": "Alert"}
+    assert len(imported) == 7
+    assert not has_message("\n".join(result.skipped), "import_v5.disk_required")
+
+
+def test_every_file_is_mentioned() -> None:
+    files = {**HA_SYS_INSTALLATION, "bin/daemon": None, "README": "text", "HA_APP_COMSRT.sh": "#!/bin/sh\n"}
+    result = translate({**files})
+    report = "\n".join([*result.skipped, *result.notes])
+    assert [path for path in files if path not in report] == ["hasys_variable_opt.sh"]
+
+
+@pytest.mark.parametrize(
+    ("path", "text", "code"),
+    [
+        ("hasys_start.sh", "/opt/x", "import_v5.own_file"),
+        ("start_all.sh", "nohup /opt/ha/bin/hb_daemon &", "import_v5.own_file"),
+        ("start.sh.bak", "/opt/x", "import_v5.old_copy"),
+        ("start_20240101.sh", "/opt/x", "import_v5.old_copy"),
+        ("HA_APP_FCONDITION.sh", "true", "import_v5.condition_script"),
+        ("backup.sh", "mount /dev/sdc1 /backup", "import_v5.unrecognized_file"),
+        ("restart.sh", "/opt/x", "import_v5.unrecognized_file"),
+        ("cleanup.sh", "kill $(pidof erpd)", "import_v5.unrecognized_file"),
+    ],
+)
+def test_other_scripts_are_reported_and_not_started(path: str, text: str, code: str) -> None:
+    result = translate({path: f"#!/bin/sh\n{text}\n"})
+    assert list(specs(result)) == ["Group/erp"]
+    assert any(line.startswith(path) and has_message(line, code) for line in result.skipped)
+
+
+def test_lines_that_a_resource_replaces_or_that_no_fence_undoes_are_reported() -> None:
+    result = translate({"up.sh": "ip addr add 192.0.2.5/24 dev eth0\nmount LABEL=a /a\nmount /dev/sdb1 /etc\n/opt/x\n"})
+    assert [obj["kind"] for obj in result.objects] == ["Group", "VirtualIP", "Application"]
+    assert result.objects[-1]["spec"]["start"]["command"] == ["/bin/sh", "/opt/ha/up.sh"]
+    first, *others = [line for line in result.skipped if line.startswith("up.sh:")]
+    assert has_message(first, "import_v5.remove_line")
+    assert [has_message(line, "import_v5.unmanaged_command") for line in others] == [True, True]
+
+
+def test_init_script_gets_its_actions_as_arguments() -> None:
+    text = '#!/bin/sh\ncase "$1" in\n start) /opt/x ;;\n stop) /opt/y ;;\n status) /opt/z ;;\nesac\n'
+    spec = specs(translate({"tomcat": text}))["Application/tomcat"]
+    assert [spec[action]["command"][1] for action in ("start", "stop", "status")] == ["start", "stop", "status"]
+
+
+def test_script_that_another_one_calls_is_not_started_twice() -> None:
+    result = translate({"start.sh": "su - db -c '/opt/ha/db_start.sh now'\n", "db_start.sh": "/opt/db\n"})
+    assert list(specs(result)) == ["Group/erp", "Application/application"]
+
+
+def test_directory_with_the_files_of_two_servers_is_refused() -> None:
+    with pytest.raises(Refused, match=pattern("import_v5.no_installation")):
+        translate_installation({f"{server}/hasys_variable_opt.sh": "" for server in "ab"}, "/opt", OPTIONS)
