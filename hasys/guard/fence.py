@@ -8,6 +8,8 @@
 4.  Release the disks, once neither the agent nor the group can mount or write any more. Unmount them in every mount
    namespace, kill the processes that use them, and as a last step shut the file system down
    (:mod:`hasys.linux.disks.forced_unmount`).
+5.  Meanwhile, have the next agent run the stop commands of resources that leave something else, and wait for that
+   (:mod:`hasys.util.stop_markers`). Only this step depends on another process.
 
 A job is complete only when the kernel confirms that nothing is left. Anything that remains is reported by name, and
 only a reset of the machine can remove it.
@@ -30,6 +32,7 @@ from hasys.guard.fence_plan_entries import (
     PlanEntry,
     RelayEntry,
     SharedAddressEntry,
+    StopEntry,
 )
 from hasys.guard.shared_disk_release import DiskReleaser, ReleaseProgress
 from hasys.guard.state_file import AgentProcess, StoredPlan
@@ -38,6 +41,7 @@ from hasys.linux.disks import process_holders
 from hasys.linux.netlink import InterfaceAddress, RouteNetlink
 from hasys.linux.procfs import started_at
 from hasys.model.coded_messages import concat, msg
+from hasys.util import stop_markers
 
 MAX_STACKED_MOUNTS = 4
 """The maximum number of FUSE file systems that earlier workers may have left stacked on one mount point."""
@@ -86,6 +90,8 @@ class FenceJob:
         self._run_step("processes", self._kill_processes, blockers, now)
         if self.agent is None or "agent" in self.steps:  # otherwise a mount may still be in progress
             self._run_step("mounts", self._release_mounts, blockers, now)
+            if stops := [e for g in self.groups for e in g.entries if isinstance(e, StopEntry)]:
+                self._run_step("stops", lambda: self._request_stops(stops), blockers, now)
         self.blockers = blockers
         return not blockers
 
@@ -165,6 +171,11 @@ class FenceJob:
             self.shutdown_messages += filter(None, [progress.text])
         return blockers
 
+    def _request_stops(self, entries: Sequence[StopEntry]) -> list[str]:
+        for entry in entries:
+            self.machine.request_stop(entry.path)
+        return [describe_leftover(entry) for entry in entries if self.machine.needs_stop(entry.path)]
+
 
 class LinuxMachine:
     """The kernel operations that fencing needs. Each one can be repeated and may raise ``OSError``."""
@@ -208,6 +219,13 @@ class LinuxMachine:
     def has_fuse_mount(self, path: str) -> bool:
         """Return whether a hasys FUSE file system is mounted at ``path``."""
         return path in fuse.mount_points(path)
+
+    def request_stop(self, marker: str) -> None:
+        stop_markers.request_stop(marker)
+
+    def needs_stop(self, marker: str) -> bool:
+        """Return whether the stop command of the resource with this marker has yet to succeed."""
+        return stop_markers.has_marker(marker)
 
     def kill_cgroup(self, path: str) -> None:
         cgroup.kill(path)
@@ -277,6 +295,8 @@ def present_entries(machine: LinuxMachine, entries: Collection[PlanEntry]) -> li
                 return machine.is_disk_in_use(entry)
             case FuseEntry():
                 return machine.has_fuse_mount(entry.path)
+            case StopEntry():
+                return machine.needs_stop(entry.path)
             case SharedAddressEntry():
                 return ("lo", entry.address) in present
             case RelayEntry():
@@ -317,6 +337,10 @@ def describe_leftover(entry: PlanEntry) -> str:
                 "{resource}: replicated directory {path} is still mounted",
                 resource=entry.resource,
                 path=entry.path,
+            )
+        case StopEntry():
+            return msg(
+                "guard_fence.leftover_stop", "{resource}: its stop action has not succeeded", resource=entry.resource
             )
         case SharedAddressEntry():
             return msg(

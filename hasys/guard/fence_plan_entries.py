@@ -99,6 +99,20 @@ class FuseEntry:
 
 
 @dataclass(frozen=True, slots=True, order=True)
+class StopEntry:
+    """A resource may leave something that only its stop command undoes.
+
+    ``path`` is its marker (:mod:`hasys.util.stop_markers`). The guard requests the stop from the agent, and waits.
+    """
+
+    path: str
+    resource: str
+
+    def to_json(self) -> dict[str, Any]:
+        return {"kind": "stop", "path": self.path, "resource": self.resource}
+
+
+@dataclass(frozen=True, slots=True, order=True)
 class SharedAddressEntry:
     """A resource may serve its share of the clients of an address that the other nodes of a farm also serve.
 
@@ -151,7 +165,7 @@ class RelayEntry:
 FarmEntry: TypeAlias = SharedAddressEntry | RelayEntry
 AnyAddress: TypeAlias = AddressEntry | SharedAddressEntry | RelayEntry
 """An entry that puts a virtual address on this machine."""
-PlanEntry: TypeAlias = AddressEntry | CgroupEntry | MountEntry | FuseEntry | SharedAddressEntry | RelayEntry
+PlanEntry: TypeAlias = AddressEntry | CgroupEntry | MountEntry | FuseEntry | StopEntry | SharedAddressEntry | RelayEntry
 
 
 def parse_address(interface: object, text: object, where: str = "address") -> Address:
@@ -186,6 +200,8 @@ def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
             return MountEntry(device, json_fields.get_path(raw, "path", f"{where}.path"), resource, number, seq)
         case "fuse":
             return FuseEntry(json_fields.get_path(raw, "path", f"{where}.path"), resource)
+        case "stop":
+            return StopEntry(json_fields.get_path(raw, "path", f"{where}.path"), resource)
         case "shared":
             parsed, seed = (
                 parse_address(raw.get("interface"), raw.get("address"), where),
@@ -199,7 +215,7 @@ def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
         case other:
             raise BadMessage(
                 f"{where}.kind: {json_fields.safe_repr(other)} is unknown: use address, cgroup, mount, fuse, "
-                "shared or relay"
+                "stop, shared or relay"
             )
 
 

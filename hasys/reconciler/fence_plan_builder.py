@@ -13,6 +13,7 @@ from hasys.guard.fence_plan_entries import (
     PlanEntry,
     RelayEntry,
     SharedAddressEntry,
+    StopEntry,
 )
 from hasys.guard.protocol import Plan
 from hasys.placement.start_order import Step, StepState
@@ -27,6 +28,7 @@ from hasys.resources.driver import (
     MountTarget,
     RelayTarget,
     SharedAddressTarget,
+    StopTarget,
 )
 from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.v1 import objects_pb2 as pb
@@ -68,6 +70,8 @@ def to_plan_entry(target: FenceTarget, runner: ResourceRunner) -> PlanEntry:
             return MountEntry(device, point, resource, number, seq)
         case FuseTarget(point):
             return FuseEntry(point, resource)
+        case StopTarget(path):
+            return StopEntry(path, resource)
         case SharedAddressTarget(interface, address, seed, sticky, balanced):
             return SharedAddressEntry(interface, address, resource, seed, sticky, balanced)
         case RelayTarget(interface, address, multicast):

@@ -73,6 +73,13 @@ class FuseTarget:
 
 
 @dataclass(frozen=True, slots=True)
+class StopTarget:
+    """The marker of something that only the resource's stop command undoes (:mod:`hasys.util.stop_markers`)."""
+
+    path: str
+
+
+@dataclass(frozen=True, slots=True)
 class SharedAddressTarget:
     """A fence target for a farm address that the resource may add to ``lo``.
 
@@ -100,7 +107,9 @@ class RelayTarget:
     multicast: bool = False
 
 
-FenceTarget: TypeAlias = AddressTarget | CgroupTarget | MountTarget | FuseTarget | SharedAddressTarget | RelayTarget
+FenceTarget: TypeAlias = (
+    AddressTarget | CgroupTarget | MountTarget | FuseTarget | StopTarget | SharedAddressTarget | RelayTarget
+)
 """Something that a resource may leave on the machine and that the guard must be able to undo."""
 
 

@@ -37,7 +37,8 @@ def watchdog_deadline(watchdog: float) -> float:
 def max_unmount_timeout(members: Iterable[Resource | pb.Monitor]) -> float | None:
     """Return the longest unmount timeout of the group's disks in seconds, or None if the group mounts nothing."""
     resources = (member for member in members if not isinstance(member, pb.Monitor))
-    return max((timeout(disk) for disk in resources if (timeout := resource_kind(disk).unmount_timeout)), default=None)
+    timeouts = (timeout(disk) for disk in resources if (timeout := resource_kind(disk).unmount_timeout))
+    return max((seconds for seconds in timeouts if seconds is not None), default=None)
 
 
 def unmount_deadline(members: Iterable[Resource | pb.Monitor]) -> float | None:

@@ -215,7 +215,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         deleting=stored.metadata.HasField("deleting"),
         boot=status.boot,
         degraded=status.degraded,
-        is_disk=resource_kind(stored).unmount_timeout is not None,
+        is_disk=None not in (resource_kind(stored).unmount_timeout, resource_kind(stored).mount_point),
         move_blocker=restore_codes(status.move_blocker, status.codes) or compat.parse_move_blocker(status.message),
     )
 

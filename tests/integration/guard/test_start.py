@@ -87,6 +87,7 @@ ALLOWED_MODULES = {
     "hasys.util.certificate_validity",
     "hasys.util.files",
     "hasys.util.role_lock",
+    "hasys.util.stop_markers",
 }
 """The single modules of other packages that it may import."""
 

@@ -16,6 +16,7 @@ from hasys.guard.fence_plan_entries import (
     PlanEntry,
     RelayEntry,
     SharedAddressEntry,
+    StopEntry,
 )
 from hasys.guard.protocol import Plan, plan_from_json, plan_to_json
 from hasys.guard.state_file import AgentProcess, StoredPlan
@@ -70,6 +71,12 @@ class FakeMachine:
 
     def is_disk_in_use(self, entry: MountEntry) -> bool:
         return self.kills_needed.get(entry.path, 0) > 0
+
+    def request_stop(self, marker: str) -> None:
+        self._kill(marker)
+
+    def needs_stop(self, marker: str) -> bool:
+        return self.kills_needed[marker] > 0
 
     def abort_fuse(self, path: str) -> None:
         self.log.append(f"cut {path}")
@@ -226,7 +233,8 @@ def test_released_disk_is_not_released_again_and_shutdown_message_is_kept(machin
 @pytest.mark.parametrize("kind", get_args(PlanEntry))
 def test_fence_continues_while_any_kind_of_plan_entry_remains(machine: FakeMachine, kind: type[PlanEntry]) -> None:
     farm = SharedAddressEntry("eth0", "10.0.0.1", "vip", 7), RelayEntry("eth0", "10.0.0.1", "vip")
-    entry = {type(entry): entry for entry in (*WITH_DISK.entries, FuseEntry("/srv/data", "data"), *farm)}[kind]
+    others = FuseEntry("/srv/data", "data"), StopEntry("/srv/data", "lvm")
+    entry = {type(entry): entry for entry in (*WITH_DISK.entries, *others, *farm)}[kind]
     machine.kills_needed = dict.fromkeys(("10.0.0.1", "/cg/web", "/srv/data"), 2)
     plan = plan_from_json(plan_to_json(Plan("web", 1, 1, (entry,))))
     job = FenceJob((StoredPlan(plan, permitted=True),), None, "lease expired", 100.0, machine.block, machine)

@@ -141,8 +141,13 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Return the seconds that a start may take according to the spec."""
     outlives_lease: bool = True
     """Whether the resource can still act after the node's lease has expired."""
-    unmount_timeout: Callable[[ResourceT], float] | None = None
-    """For a block device, return the seconds that a lost node gets to unmount it after its lease has expired."""
+    unmount_timeout: Callable[[ResourceT], float | None] | None = None
+    """For a block device, return the seconds that a lost node gets to unmount it after its lease has expired.
+
+    The result is None for a resource that mounts no device although others of its kind do.
+    """
+    needs_node_fencing: Callable[[ResourceT], bool] = lambda resource: False
+    """Return whether the guard cannot undo all that the resource does, so that a lost node should be reset."""
 
     columns: tuple[Column, ...] = ()
     """The columns of ``hasys get`` between the name and the node."""
