@@ -5,7 +5,7 @@ BIN    := $(VENV)/bin
 APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount util-linux nftables libnftables1 iproute2 \
 	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
 	pgbackrest pgbouncer bird2 frr \
-	bind9-dnsutils etcd-server etcd-client fence-agents
+	bind9-dnsutils etcd-server etcd-client fence-agents resource-agents
 POSTGRESQL_VERSIONS := 13 14 15 16 17 18
 STAMP  := $(VENV)/.installed
 NODE   := $(VENV)/.node

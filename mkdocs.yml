@@ -100,6 +100,7 @@ nav:
           - guides/postgresql-layouts.md
           - guides/postgresql-two-nodes.md
           - guides/kvm.md
+          - guides/ocf.md
           - guides/windows-applications.md
           - guides/red-hat.md
           - guides/directories.md
@@ -280,6 +281,7 @@ nav:
           - development/decisions/0067-selinux-and-apparmor.md
           - development/decisions/0068-windows.md
           - development/decisions/0069-adoption.md
+          - development/decisions/0070-ocf-resources.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

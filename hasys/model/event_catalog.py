@@ -456,6 +456,12 @@ _REASONS = (
         advice="Increase the resource's stop timeout, or configure a stop command that terminates it.",
     ),
     EventReason(
+        "StopBlocked", C, "{resource} cannot be stopped on {node}: {cause}",
+        meaning="The stop action of an OCF agent keeps failing after a fence. No other node gets the group while this "
+        "node is reachable, and an armed watchdog resets the node.",
+        advice="Remove the cause, or reboot the node. hasys repeats the action until it succeeds.",
+    ),
+    EventReason(
         "MigrationStarted", N, "{resource} is migrating from {node} to {cause}",
         meaning="An application is transferring its state in a planned move. The old node serves meanwhile.",
     ),

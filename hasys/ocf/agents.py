@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import signal
 import subprocess
+from dataclasses import replace
 from difflib import get_close_matches
 from functools import lru_cache
 from pathlib import Path
@@ -20,6 +22,7 @@ from hasys.util.install_hints import install_command
 
 METADATA_TIMEOUT_SECONDS = 30.0
 """The time that the ``meta-data`` action may take. Agents advertise less, but a node that boots is slow."""
+_MAX_SOURCE_BYTES = 1024 * 1024
 
 
 def list_agents() -> list[str]:
@@ -81,7 +84,15 @@ def _read_metadata(agent: str, path: Path, version: object) -> Metadata:
         reason = exit_reason(errors.decode(errors="replace"))
         message = msg("ocf.metadata_failed", "meta-data exited with status {status}", status=child.returncode)
         raise AgentError(message + (program_output(f" ({reason})") if reason else ""))
-    return parse_metadata(output)
+    metadata = parse_metadata(output)
+    return replace(metadata, undeclared=_find_parameters_in_source(path) - {p.name for p in metadata.parameters})
+
+
+def _find_parameters_in_source(path: Path) -> frozenset[str]:
+    """Return the parameters that a script expands. Some agents keep reading one that their metadata no longer lists."""
+    with contextlib.suppress(OSError), path.open("rb") as file:
+        return frozenset(name.decode() for name in re.findall(rb"\$\{?OCF_RESKEY_(\w+)", file.read(_MAX_SOURCE_BYTES)))
+    return frozenset()
 
 
 def _is_program(path: Path) -> bool:

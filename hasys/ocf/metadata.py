@@ -65,6 +65,8 @@ class Metadata:
     api_version: str = "1.0"
     summary: str = ""
     description: str = ""
+    undeclared: frozenset[str] = frozenset()
+    """The names of further parameters that the agent's source code reads."""
 
     @property
     def is_promotable(self) -> bool:

@@ -36,7 +36,7 @@ def check_parameters(
     """
     known = [parameter.name for parameter in metadata.parameters]
     problems = []
-    for name in sorted({*parameters, *(secret_names or ())} - GENERIC_PARAMETERS):
+    for name in sorted({*parameters, *(secret_names or ())} - GENERIC_PARAMETERS - metadata.undeclared):
         if (parameter := metadata.parameter(name)) is None:
             message = msg("ocf.unknown_parameter", "the agent has no parameter {name!r}", name=name)
             problems.append(ParameterProblem(name, message + did_you_mean_suffix(name, known)))

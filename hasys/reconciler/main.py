@@ -87,6 +87,8 @@ from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import TemporaryError
+from hasys.resources.ocf.pending_stops import PendingStops
+from hasys.resources.ocf.standby_probe import StandbyProber
 from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.resources.preflight import Preflight
 from hasys.resources.registry import DriverFactory
@@ -248,7 +250,9 @@ class Agent:
             registrar.find_local_address_conflict,
             self.networks.bgp,
             lacks_egress_hook=output_filter.is_in_use,
+            ocf=StandbyProber(config.name, base_cgroup, records, self._outputs),
         )
+        self._pending_stops = PendingStops(config.name, base_cgroup, records, self._outputs, self.reporter.record_event)
         self.readiness = StandbyReadiness(config.name, self.cache, preflight.check_group, self.monitors.send_metrics)
         collector = Collector(Machine(), (config.name, *config.me.addresses))
         self.fact_reporter = FactReporter(
@@ -447,6 +451,7 @@ class Agent:
             "monitormanager": self.monitors.run,
             "volumemetrics": self.volume_metrics.run,
             "standbyreadiness": self.readiness.run,
+            "pendingstops": self._pending_stops.run,
             "factreporter": self.fact_reporter.run,
             "networkwatcher": self.networks.run,
             "connectionsync": self.connections.run,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Generic
 
 import anyio
 
-from hasys.api.schema.kinds.base import ResourceKind, ResourceT
+from hasys.api.schema.kinds.base import Resource, ResourceKind, ResourceT
 from hasys.comparison.requirements import Requirements
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
@@ -34,6 +34,8 @@ class PreflightContext:
     """The places where groups mount their disks while they run here."""
     independent: bool
     """Whether no earlier step of the group can provide anything."""
+    earlier: Collection[Resource] = ()
+    """The resources of the group that start before this one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +60,8 @@ class Implementation(Generic[ResourceT]):
     """Return the units, commands and files from which the comparison of nodes discovers the dependencies."""
     may_provide: bool = False
     """Whether the resource may create a file or a device for later resources."""
-    create_drill_driver: Callable[[ResourceT, DriverContext, DrillSandbox], Driver] | None = None
-    """Return the driver for a drill. Without this function, drills skip the resource and their reports say so."""
+    create_drill_driver: Callable[[ResourceT, DriverContext, DrillSandbox], Driver | None] | None = None
+    """Return the driver for a drill. Without one, drills skip the resource and their reports say so."""
     drill_obstacle: Callable[[ResourceT], str] = lambda resource: ""
     """Return why a group with this resource cannot be drilled, or "" if it can."""
 

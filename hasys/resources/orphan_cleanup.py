@@ -18,6 +18,7 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import MountTarget, TemporaryError
 from hasys.resources.load_balancer import driver as load_balancer
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
+from hasys.resources.ocf.pending_stops import request_stops
 from hasys.resources.systemd_unit.driver import clean_up_after_fence
 from hasys.resources.systemd_unit.drop_in_removal import remove_unused_drop_ins
 from hasys.resources.systemd_unit.systemctl import Systemctl
@@ -76,6 +77,7 @@ class OrphanCleaner:
             await cgroup.destroy(allow_hung_after=HUNG_AFTER_SECONDS)
         for match in (match for path in cgroups for match in glob(path)):
             await Cgroup(Path(match)).destroy(allow_hung_after=HUNG_AFTER_SECONDS)
+        request_stops(self._records, group)
         await self._unmount(mounts)
         if self._systemctl is not None:
             await clean_up_after_fence(self._systemctl, self._records.read_group_records(group))
@@ -115,6 +117,7 @@ class OrphanCleaner:
             if cgroup.path.name not in known:
                 await cgroup.destroy(allow_hung_after=HUNG_AFTER_SECONDS)
                 self._records.delete(group, cgroup.path.name)
+        request_stops(self._records, group, keep=known)
         await self._unmount(mounts)
 
     async def remove_unused_drop_ins(self, group: str, resources: Iterable[object]) -> None:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from hasys.api.schema.kinds import Resource
 from hasys.model.coded_messages import concat, join_texts
 from hasys.resources.kind_registration import PreflightContext
+from hasys.resources.ocf.standby_probe import StandbyProber
 from hasys.resources.registry import implementation_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.virtual_ip.bgp_status import BgpStatus
@@ -30,6 +31,7 @@ class Preflight:
     conflict: Callable[[pb.VirtualIP], str]
     bgp: BgpStatus | None = None
     lacks_egress_hook: Callable[[], bool] = lambda: False
+    ocf: StandbyProber | None = None
 
     async def check_group(self, resources: Mapping[str, Resource], mount_points: Collection[str]) -> str:
         """Return what the group's required resources lack on this node and how to fix it, or "".
@@ -40,17 +42,18 @@ class Preflight:
         for name, resource in sorted(resources.items()):
             check = implementation_of(resource).preflight
             if check and resource.spec.on_start_failure != pb.Continue and not resource.metadata.HasField("deleting"):
-                independent = not _may_depend_on_earlier_step(resource, resources)
-                problem = await check(resource, PreflightContext(self, mount_points, independent))
+                earlier = _find_earlier_steps(resource, resources)
+                independent = not any(implementation_of(step).may_provide for step in earlier)
+                problem = await check(resource, PreflightContext(self, mount_points, independent, earlier))
                 problems += [concat(name, ": ", problem)] if problem else []
         return join_texts("; ", problems)
 
 
-def _may_depend_on_earlier_step(resource: Resource, resources: Mapping[str, Resource]) -> bool:
-    """Return whether an earlier step may create something that the resource needs."""
+def _find_earlier_steps(resource: Resource, resources: Mapping[str, Resource]) -> list[Resource]:
+    """Return the resources that start before this one."""
     seen, pending = set[str](), list(resource.spec.after)
     while pending:
         if (name := pending.pop()) not in seen and name in resources:
             seen.add(name)
             pending += resources[name].spec.after
-    return any(implementation_of(resources[name]).may_provide for name in seen)
+    return [resources[name] for name in sorted(seen)]

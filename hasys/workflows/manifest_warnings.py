@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from hasys.api.schema.kinds import ref_of, resource_kind, unwrap_resource
 from hasys.api.schema.protobuf_time_conversion import format_duration, seconds
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.v1 import objects_pb2 as pb
 
 LONG_STOP_SECONDS = 25 * 60.0
@@ -14,8 +15,15 @@ LONG_STOP_SECONDS = 25 * 60.0
 
 def find_warnings(objects: Iterable[pb.Object]) -> list[str]:
     """Return one line for each warning about the objects."""
-    groups = [obj.group for obj in objects if obj.WhichOneof("kind") == "group"]
-    return [
+    objects = list(objects)
+    groups = {obj.group.metadata.name: obj.group for obj in objects if obj.WhichOneof("kind") == "group"}
+    notes = [
+        concat(str(ref_of(obj)), ": ", note)
+        for obj in objects
+        if (resource := unwrap_resource(obj)) is not None
+        for note in resource_kind(resource).find_notes(resource, groups.get(resource.metadata.group))
+    ]
+    return notes + [
         msg(
             "apply_workflow.long_stop_timeout",
             "note: group {group} has stopTimeout {stop_timeout}; systemd waits that long when the node shuts "
@@ -23,6 +31,6 @@ def find_warnings(objects: Iterable[pb.Object]) -> list[str]:
             group=group.metadata.name,
             stop_timeout=format_duration(group.spec.failover.stop_timeout),
         )
-        for group in groups
+        for group in groups.values()
         if seconds(group.spec.failover.stop_timeout) > LONG_STOP_SECONDS
     ]

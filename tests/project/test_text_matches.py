@@ -40,6 +40,7 @@ FOREIGN_TEXT = frozenset({
     "(?:A list of|Consult the last)[^/]*/\\S*(?: for\\s+the probabl",
     'unrecognized configuration parameter "([^"]+)" in file "([^"',
     ' in file "{}" line \\d+', "skipping missing", "command line", "configuration file",
+    "Cannot assign requested address", "couldn't find command: (/usr/|/s?bin/|[^/\\s]+$)",
     "nowhere to listen|should not run as root",
     "cd .", "exit 0",
     "administrator command", "Reboot is required",

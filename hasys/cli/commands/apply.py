@@ -26,6 +26,7 @@ from hasys.model.errors import NotFound, Refused, Unreached
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests, delete_objects, fetch_stored_objects
 from hasys.workflows.conditional_apply import apply_if_unchanged
+from hasys.workflows.fencing_check import check_node_fencing
 from hasys.workflows.manifest_warnings import find_warnings
 from hasys.workflows.ocf_check import check_ocf_resources
 from hasys.workflows.program_check import find_missing_programs
@@ -187,6 +188,7 @@ class ApplyRequest:
         """
         desired = self._desired_objects()
         agent_warnings = await check_ocf_resources(cluster, self.manifests, requires_agents=self.requires_agents)
+        agent_warnings += await check_node_fencing(cluster, self.manifests.objects)
         before = await fetch_stored_objects(cluster, desired) if self.dry_run else {}
         async for ref, action in self._apply(cluster, dry_run=self.dry_run):
             click.echo(f"{ref} {action}{' (dry run)' if self.dry_run else ''}")
@@ -203,6 +205,7 @@ class ApplyRequest:
         actions = {ref: action async for ref, action in self._apply(cluster, dry_run=True)}
         before, desired = await fetch_stored_objects(cluster, actions), self._desired_objects()
         agent_warnings = await check_ocf_resources(cluster, self.manifests, requires_agents=self.requires_agents)
+        agent_warnings += await check_node_fencing(cluster, self.manifests.objects)
         if not self.dry_run:
             actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
         changes = [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]

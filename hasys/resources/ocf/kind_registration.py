@@ -1,21 +1,73 @@
-"""The registration of the OcfResource kind."""
+"""The driver, preflight check and drill behavior of OcfResource."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds.ocf_resource import KIND
+from hasys.api.schema.kinds.ocf_resource import KIND, STORAGE_AGENTS, is_process_agent, is_standard_agent
+from hasys.comparison.requirements import Invocation, Requirements
+from hasys.model.coded_messages import msg
+from hasys.ocf.agents import agent_path
 from hasys.resources.driver import Driver, DriverContext
-from hasys.resources.kind_registration import Implementation
+from hasys.resources.kind_registration import SWITCHOVER_HINT, DrillSandbox, Implementation, PreflightContext
 from hasys.resources.ocf.driver import OcfDriver
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
     from hasys.resources.registry import DriverFactory
 
+_DEFAULT_PROGRAMS = {
+    "ocf:heartbeat:apache": ("/usr/sbin/apache2", "/usr/sbin/httpd"),
+    "ocf:heartbeat:mariadb": ("/usr/sbin/mariadbd",),
+    "ocf:heartbeat:mysql": ("/usr/sbin/mariadbd", "/usr/sbin/mysqld"),
+    "ocf:heartbeat:nginx": ("/usr/sbin/nginx",),
+    "ocf:heartbeat:redis": ("/usr/bin/redis-server",),
+}
+"""The programs that common agents start unless a parameter names another."""
+_PROGRAM_PARAMETERS = ("bin", "binary", "binfile", "httpd", "pgctl")
+
 
 def _create_driver(resource: pb.OcfResource, context: DriverContext, factory: DriverFactory) -> Driver:
     return OcfDriver(context, resource, factory.build_service_paths(context))
 
 
-OCF_RESOURCE = Implementation(kind=KIND, create_driver=_create_driver)
+async def _preflight(resource: pb.OcfResource, context: PreflightContext) -> str:
+    return await context.host.ocf.check(resource, context) if context.host.ocf else ""
+
+
+def _requirements(resource: pb.OcfResource) -> Requirements:
+    """Return the agent, and the programs and the files below /etc that its parameters name."""
+    spec = resource.spec
+    programs = tuple(path for name in _PROGRAM_PARAMETERS if (path := spec.parameters.get(name, "")).startswith("/"))
+    return Requirements(
+        helpers=(Invocation((str(agent_path(spec.agent)),)),),
+        programs=programs or _DEFAULT_PROGRAMS.get(spec.agent, ()),
+        configuration=tuple(sorted(value for value in spec.parameters.values() if value.startswith("/etc/"))),
+    )
+
+
+def _create_drill_driver(resource: pb.OcfResource, context: DriverContext, sandbox: DrillSandbox) -> Driver | None:
+    """Return a driver only for an agent that starts processes. Any other acts on what the sandbox keeps out."""
+    if not is_process_agent(resource.spec.agent):
+        return None
+    return OcfDriver(context, resource, replace(sandbox.paths, in_drill=True))
+
+
+def _explain_not_drillable(resource: pb.OcfResource) -> str:
+    if not resource.spec.promotable and not is_standard_agent(resource.spec.agent, STORAGE_AGENTS):
+        return ""
+    return msg(
+        "ocf.drill_obstacle", "hasys cannot clone the data that its OCF agent manages; {advice}", advice=SWITCHOVER_HINT
+    )
+
+
+OCF_RESOURCE = Implementation(
+    kind=KIND,
+    create_driver=_create_driver,
+    preflight=_preflight,
+    requirements=_requirements,
+    may_provide=True,
+    create_drill_driver=_create_drill_driver,
+    drill_obstacle=_explain_not_drillable,
+)

@@ -13,6 +13,7 @@ from hasys.api.schema import differences, protobuf_time_conversion
 from hasys.api.schema.displayed_status import displayed_state_and_node, effective_role
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
 from hasys.api.schema.monitor_validation import monitor_type
+from hasys.api.schema.node_fencing import explain_missing_fencing
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
@@ -283,6 +284,10 @@ class StatusBuilder:
         for ref, obj in self._machine.members_of(group.metadata.name).items():
             if ref.kind in RESOURCE_KINDS:
                 result.resources.append(_resource_status(obj, status.assignment))
+                if (resource := unwrap_resource(obj)) and (
+                    warning := explain_missing_fencing(resource, group, self._machine.get)
+                ):
+                    _append_message(result.resources[-1], warning)
                 active = status.assignment.node
                 if obj.HasField("virtual_ip") and (not active or applies_to_node(obj.virtual_ip.spec, active)):
                     result.addresses.append(obj.virtual_ip.spec.address.partition("/")[0])

@@ -126,12 +126,15 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "resources/registry.py",
         "workflows/postgresql_pooler.py",
     ),
+    # An OCF agent has the same name.
+    "Delay": ("api/schema/kinds/ocf_resource.py",),
     # The library of the OCF API reads the spec.
     "OcfResource": (
         "ocf/",
         "api/client/__init__.py",
         "api/server/ocf_agents.py",
         "workflows/ocf_check.py",
+        "node/doctor/ocf.py",
     ),
     # 'hasys protect' proposes a command that routes UDP replies.
     "Command": ("cli/commands/protect/proposal.py",),

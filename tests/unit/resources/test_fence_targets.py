@@ -16,7 +16,15 @@ from hasys.api.schema.manifest import load
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.driver import AddressTarget, CgroupTarget, DriverContext, FuseTarget, MountTarget, ResourceInstance
+from hasys.resources.driver import (
+    AddressTarget,
+    CgroupTarget,
+    DriverContext,
+    FuseTarget,
+    MountTarget,
+    ResourceInstance,
+    StopTarget,
+)
 from hasys.resources.registry import DriverFactory
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from tests import ROOT
@@ -39,7 +47,7 @@ AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "Share": (set(), ""),
     "DnsName": (set(), "After a fence, the record stays unchanged"),
     "NetbiosName": (set(), "After a fence, the WINS record stays"),
-    "OcfResource": ({CgroupTarget}, "A fence does not run the agent's `stop` action"),
+    "OcfResource": ({CgroupTarget, StopTarget}, "Until `stop` succeeds, the resource stays active on that node"),
     "LoadBalancer": (set(), "A fence leaves its rules on that node"),
 }
 """For each kind, the fence targets that its driver gives the guard, and what a fence leaves behind on the node.

@@ -119,6 +119,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Yield the conflicts between a valid resource and the other objects."""
     check_group: Callable[[Mapping[Ref, Resource]], Iterable[tuple[Ref, str, str]]] | None = None
     """Yield the problems among the resources of a group that has this kind, whenever a member is applied."""
+    find_notes: Callable[[ResourceT, pb.Group | None], Iterable[str]] = lambda resource, group: ()
+    """Yield the warnings of ``hasys apply`` about a valid resource. The group is None unless it is applied too."""
     farm_obstacle: str = ""
     """The reason why a farm cannot contain this kind, or "" if it can."""
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING
+import re
+from collections.abc import Container, Iterator
+from typing import TYPE_CHECKING, NamedTuple
 
-from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind
+from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, Ref, ResourceKind
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.api.schema.string_formats import check_mount_point
 from hasys.model.cluster_level import MIGRATION_LEVEL
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
@@ -14,11 +16,60 @@ from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
     from hasys.api.schema.field_rules import Problem
+    from hasys.api.schema.post_apply_state_checks import PendingState
 
 DEFAULT_TIMEOUT_SECONDS = 20.0
 """The timeout of an action for which neither the spec nor the agent's metadata has one."""
 META_PREFIX = "CRM_meta_"
 """The prefix of the parameters that the cluster manager sets."""
+UNMOUNT_TIMEOUT_SECONDS = 5.0
+"""The time that a lost node gets to unmount a Filesystem, which is the default of a SharedDisk."""
+
+PROCESS_AGENTS = frozenset((
+    "anything", "apache", "asterisk", "azure-lb", "dhcpd", "dovecot", "galera", "garbd", "gcp-ilb", "jboss", "kamailio",
+    "mariadb", "minio", "mysql", "mysql-proxy", "nagios", "named", "nginx", "oralsnr", "pgagent", "pgsql", "pgsqlms",
+    "postfix", "pound", "proftpd", "Pure-FTPd", "redis", "rsyncd", "rsyslog", "slapd", "Squid", "syslog-ng", "tomcat",
+    "varnish", "vsftpd", "zabbixserver",
+))  # fmt: skip
+"""The agents whose service consists only of processes, so that killing them ends it."""
+HARMLESS_AGENTS = frozenset(("Delay", "Dummy", "MailTo", "Stateful", "ethmonitor", "ping", "symlink"))
+"""The agents whose resource does no harm if it stays active on a lost node."""
+ADDRESS_AGENTS = frozenset(("IPaddr", "IPaddr2", "IPv6addr"))
+STORAGE_AGENTS = frozenset((
+    "Filesystem", "LVM", "LVM-activate", "Raid1", "ZFS", "crypt", "gcp-pd-move", "iscsi", "mdraid",
+    "openstack-cinder-volume", "oraasm", "vdo-vol",
+))  # fmt: skip
+"""The agents that provide the disks on which later resources have their data."""
+_LOCAL_FILE_SYSTEMS = ("ext2", "ext3", "ext4", "xfs")
+_DEVICE_TAG = re.compile(r"(?:(?P<uuid>-U ?|--uuid |UUID=)|-L ?|--label |LABEL=)(?P<value>[\w.-]+)", re.ASCII)
+
+
+class Mount(NamedTuple):
+    """The block device and the mount point of a Filesystem resource."""
+
+    device: str
+    point: str
+
+
+def is_standard_agent(agent: str, types: Container[str]) -> bool:
+    """Return whether the agent is one of these types. An agent of another provider may do anything."""
+    provider, _, resource_type = agent.removeprefix("ocf:").partition(":")
+    return provider in ("heartbeat", "pacemaker") and resource_type in types
+
+
+def is_process_agent(agent: str) -> bool:
+    return is_standard_agent(agent, PROCESS_AGENTS)
+
+
+def find_mount(spec: pb.OcfResourceSpec) -> Mount | None:
+    """Return the mount of a Filesystem resource if the guard can unmount it, or None."""
+    device, point = spec.parameters.get("device", ""), spec.parameters.get("directory", "").rstrip("/")
+    if spec.agent != "ocf:heartbeat:Filesystem" or spec.parameters.get("fstype") not in _LOCAL_FILE_SYSTEMS:
+        return None
+    if tag := _DEVICE_TAG.fullmatch(device):
+        device = f"/dev/disk/by-{'uuid' if tag['uuid'] else 'label'}/{tag['value']}"
+    is_device = re.fullmatch(r"/dev(/(?!\.\.?(/|$))[!-.0-~]+)+", device) is not None and len(device) <= 1024
+    return Mount(device, point) if is_device and len(point) <= 1024 and not check_mount_point(point) else None
 
 
 def instance_name(resource: pb.OcfResource) -> str:
@@ -32,6 +83,40 @@ def _check_spec(resource: pb.OcfResource) -> Iterator[Problem]:
             yield f"spec.parameters.{name}", msg("ocf.meta_parameter", "is set by hasys; remove it")
 
 
+def _check_against_state(ref: Ref, resource: pb.OcfResource, state: PendingState) -> Iterator[Problem]:
+    """Check that no other resource has the same instance name, because both would use the same state files."""
+    name = instance_name(resource)
+    for other, obj in state.objects(ref.kind):
+        is_same_resource = (farm_of(other.group), other.name) == (farm_of(ref.group), ref.name)
+        if not is_same_resource and instance_name(obj.ocf_resource) == name:
+            message = msg(
+                "validation.already_claimed",
+                "{value} is already used by {other} of group {group!r}",
+                value=name,
+                other=other,
+                group=other.group,
+            )
+            yield "spec.instance", message + state.prune_hint(other, ref)
+            return
+
+
+def _needs_node_fencing(resource: pb.OcfResource) -> bool:
+    spec = resource.spec
+    return not (is_standard_agent(spec.agent, PROCESS_AGENTS | HARMLESS_AGENTS) or find_mount(spec))
+
+
+def _find_notes(resource: pb.OcfResource, group: pb.Group | None) -> Iterator[str]:
+    if is_standard_agent(resource.spec.agent, ADDRESS_AGENTS):
+        yield msg("ocf.prefer_virtual_ip", "use a VirtualIP instead, whose address the kernel blocks on a lost node")
+    stop_timeout = duration_field_seconds(resource.spec.timeouts, "stop")
+    if group is not None and stop_timeout > (limit := duration_field_seconds(group.spec.failover, "stop_timeout")):
+        yield msg(
+            "ocf.stop_timeout_too_long",
+            "timeouts.stop exceeds the {seconds:g} s after which the group is fenced; raise its failover.stopTimeout",
+            seconds=limit,
+        )
+
+
 KIND = ResourceKind[pb.OcfResource](
     name="OcfResource",
     field="ocf_resource",
@@ -40,8 +125,12 @@ KIND = ResourceKind[pb.OcfResource](
     message=pb.OcfResource,
     level=MIGRATION_LEVEL,
     check_spec=_check_spec,
+    check_in_state=_check_against_state,
+    find_notes=_find_notes,
     editable=("timeouts", "checkInterval", "restart"),
     start_duration=lambda resource: duration_field_seconds(resource.spec.timeouts, "start") or DEFAULT_TIMEOUT_SECONDS,
+    unmount_timeout=lambda resource: UNMOUNT_TIMEOUT_SECONDS if find_mount(resource.spec) else None,
+    needs_node_fencing=_needs_node_fencing,
     columns=(Column("AGENT", lambda resource: resource.spec.agent),),
     status_columns=(RESTARTS_COLUMN,),
 )
