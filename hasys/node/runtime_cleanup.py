@@ -24,6 +24,7 @@ from hasys.util.role_lock import RoleLock
 _REPLICAS_CGROUP = "copies"
 """The cgroup of the processes that keep replicas up to date. They keep running when the node stops."""
 _WORKERS_CGROUP = f"{_REPLICAS_CGROUP}/*/directories"
+_CHECKS_CGROUP = f"{_REPLICAS_CGROUP}/*/*.checks"
 _KILL_TIMEOUT_SECONDS = 5.0
 """Time to wait for the workers of replicated directories to exit."""
 
@@ -71,6 +72,7 @@ def _has_non_replica_processes(node_cgroup: Path) -> bool:
 def _kill_workers(node_cgroup: Path) -> None:
     deadline = time.monotonic() + _KILL_TIMEOUT_SECONDS
     with suppress(OSError):
-        cgroup.kill(node_cgroup / _WORKERS_CGROUP)
-        while cgroup.has_live_processes(node_cgroup / _WORKERS_CGROUP) and time.monotonic() < deadline:
-            time.sleep(0.02)
+        for path in (node_cgroup / _WORKERS_CGROUP, node_cgroup / _CHECKS_CGROUP):
+            cgroup.kill(path)
+            while cgroup.has_live_processes(path) and time.monotonic() < deadline:
+                time.sleep(0.02)

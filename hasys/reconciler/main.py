@@ -288,6 +288,7 @@ class Agent:
                 self._outputs,
                 make_replica_factory(config.lease_secret, quarantine),
                 two_nodes,
+                config.guard_socket,
             )
         )
         self._directories = directories = DirectoryReplicaManager(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
@@ -37,10 +38,24 @@ PageHandler = Callable[[str], Awaitable[HttpResponse]]
 """Returns the response for a path, which is given without its query string."""
 
 
+@dataclass(frozen=True, slots=True)
+class ServerOptions:
+    """The ways in which a server differs from the default."""
+
+    tls: ssl.SSLContext | None = None
+    methods: tuple[bytes, ...] = (b"GET", b"HEAD")
+    passes_query: bool = False
+    """Whether the handler receives the query string too."""
+    bind_retry_seconds: float = BIND_RETRY_SECONDS
+
+
 class HttpServer:
     """Serves pages from ``handler`` on one address, or on all if the address is empty. ``name`` is used in the log."""
 
-    def __init__(self, handler: PageHandler, address: str, port: int, name: str) -> None:
+    def __init__(
+        self, handler: PageHandler, address: str, port: int, name: str, options: ServerOptions | None = None
+    ) -> None:
+        self._options = options or ServerOptions()
         self._handler = handler
         self.address, self.port = address, port
         self._name = name
@@ -55,14 +70,19 @@ class HttpServer:
         while True:
             try:
                 server = await asyncio.start_server(
-                    self._serve_connection, self.address or None, self.port, limit=MAX_REQUEST_BYTES
+                    self._serve_connection,
+                    self.address or None,
+                    self.port,
+                    limit=MAX_REQUEST_BYTES,
+                    ssl=self._options.tls,
+                    ssl_handshake_timeout=TIMEOUT_SECONDS if self._options.tls else None,
                 )
             except OSError as e:
                 if str(e) != last_error:
                     last_error = str(e)
                     where = f"{self.address or 'any address'} port {self.port}"
                     log.warning("%s: cannot listen on %s yet: %s", self._name, where, e.strerror)
-                await asyncio.sleep(BIND_RETRY_SECONDS)
+                await asyncio.sleep(self._options.bind_retry_seconds)
                 continue
             self.port = server.sockets[0].getsockname()[1]
             log.info("%s: listening on port %d", self._name, self.port)
@@ -85,7 +105,7 @@ class HttpServer:
                 writer.write(await self._handle_request(reader))
                 await writer.drain()
             writer.close()
-        except (TimeoutError, ConnectionError):
+        except (TimeoutError, ConnectionError, ssl.SSLError):
             pass
         finally:
             self._connections.pop(writer, None)
@@ -98,8 +118,10 @@ class HttpServer:
         except (asyncio.IncompleteReadError, asyncio.LimitOverrunError):
             return _encode_response(HttpResponse(400, b"this is no HTTP request\n"))
         method, _, rest = head.split(b"\r\n", 1)[0].partition(b" ")
-        target = rest.partition(b" ")[0].partition(b"?")[0]
-        if method not in (b"GET", b"HEAD"):
+        target = rest.partition(b" ")[0]
+        if not self._options.passes_query:
+            target = target.partition(b"?")[0]
+        if method not in self._options.methods:
             return _encode_response(HttpResponse(405, b"this is only read\n"))
         return _encode_response(await self._handler(target.decode("latin-1")), with_body=method == b"GET")
 

@@ -3,29 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 import signal
 
 from hasys.api.client import Client, from_node_config
 from hasys.config import NodeConfig
-from hasys.guard import client as guard
 from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import msg
-from hasys.model.errors import ConfigRefused, HasysError
+from hasys.model.errors import ConfigRefused
 from hasys.model.log_format import log_to_stderr
-from hasys.node.health.group_health import GroupPermitStatus, unhealthy_reason
+from hasys.node.health.group_health import unhealthy_reason
+from hasys.node.health.permits import PermitCache
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.http_server import HttpResponse, HttpServer
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-log = logging.getLogger("hasys.health")
-
-GUARD_CACHE_SECONDS = 0.2
-"""Time for which the guard's status is reused, so that it is queried at most five times per second under any load."""
-GUARD_TIMEOUT_SECONDS = 1.0
-"""Time that the guard has to respond before the check fails."""
 _PATH = re.compile(r"/healthz/([a-z0-9][a-z0-9-]{0,62})")
 
 
@@ -35,10 +28,7 @@ class HealthChecker:
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self._groups: dict[str, pb.Group] = {}
-        self._permits: dict[str, GroupPermitStatus] | None = None
-        """The guard's permits by group, or None if the guard does not respond."""
-        self._queried_at = -GUARD_CACHE_SECONDS
-        self._query_lock = asyncio.Lock()
+        self._permits = PermitCache(config.guard_socket)
 
     def on_watch_response(self, response: api.WatchResponse) -> None:
         """Update the groups from a watch response."""
@@ -55,35 +45,13 @@ class HealthChecker:
         if match is None:
             return HttpResponse(404, b"not found; this server provides only /healthz/GROUP\n")
         name, node = match[1], self._config.name
-        permits = await self._get_permits()
+        permits = await self._permits.get()
         reason = (
             "the guard does not respond" if permits is None else unhealthy_reason(name, node, self._groups, permits)
         )
         if reason:
             return HttpResponse(503, f"{name} does not serve on {node}: {reason}\n".encode())
         return HttpResponse(200, f"{name} serves on {node}\n".encode())
-
-    async def _get_permits(self) -> dict[str, GroupPermitStatus] | None:
-        """Return the guard's permits, querying the guard unless the cached result is recent."""
-        async with self._query_lock:
-            now = asyncio.get_running_loop().time()
-            if now - self._queried_at >= GUARD_CACHE_SECONDS:
-                self._queried_at = now
-                try:
-                    async with guard.connect(self._config.guard_socket, timeout=GUARD_TIMEOUT_SECONDS) as client:
-                        self._permits = _parse_permits(await client.status())
-                except HasysError as e:
-                    log.debug("%s", e)
-                    self._permits = None
-            return self._permits
-
-
-def _parse_permits(status: dict[str, list[dict[str, object]]]) -> dict[str, GroupPermitStatus]:
-    permits = {}
-    for entry in status["groups"]:
-        if isinstance(planned := entry["planned"], list):
-            permits[str(entry["group"])] = GroupPermitStatus(planned[0], bool(entry["permitted"]))
-    return permits
 
 
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hmac
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
@@ -17,6 +18,7 @@ import anyio
 from anyio import to_thread
 from anyio.abc import TaskGroup
 
+from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.kinds import Ref
 from hasys.lease.wire import parse_secret
 from hasys.model import cluster_level
@@ -31,6 +33,7 @@ from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.directory.message_conversion import find_async_nodes
 from hasys.reconciler.replicas.major_upgrade import MajorUpgradeSteps
+from hasys.reconciler.replicas.patroni_checks import PatroniChecksSupervisor
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext, TwoNodeRecordKeeper
 from hasys.reconciler.store_client import StoreClient, set_reported_prose
@@ -103,6 +106,7 @@ class PostgresContext:
     """The result of :func:`make_replica_factory`, or a fake in tests."""
     two_nodes: TwoNodeContext | None = None
     """Used while the cluster has a two-node policy."""
+    guard_socket: Path = Path()
 
 
 def derive_replication_password(secret: Path, group: str, name: str) -> str:
@@ -175,6 +179,7 @@ class ManagedReplica(ReplicaRecordClient):
         self._is_ready = False
         """Whether the open replica has completed this node's part of the last upgrade or rollback."""
         self.major_upgrade = MajorUpgradeSteps(self, context)
+        self.patroni_checks = PatroniChecksSupervisor(self, context)
 
     @property
     def cluster_name(self) -> str:
@@ -393,6 +398,7 @@ class ManagedReplica(ReplicaRecordClient):
             if not self._is_ready:
                 await self._replica.follow_version_change(change)
                 self._is_ready = True
+            self.patroni_checks.reconcile()
             return self._replica
 
     async def _open_replica(self, cluster: str) -> PostgresReplica:
@@ -460,6 +466,7 @@ class ManagedReplica(ReplicaRecordClient):
         """
         while not self._released.is_set():
             try:
+                await self.patroni_checks.close()
                 await self.stop(force=False)
                 is_final_primary = self.record.primary == self._context.node and not self._is_desired_on_other_nodes()
                 await (await self.get_replica()).unmanage(was_primary=is_final_primary)
@@ -472,6 +479,19 @@ class ManagedReplica(ReplicaRecordClient):
             if self.keeper is not None:
                 await self.keeper.close()
             self._released.set()
+
+    async def detach(self) -> None:
+        """Leave the running server to Patroni. See :meth:`PostgresReplica.detach`."""
+        self._is_driven = False
+        await self.stop_following()
+        await self.patroni_checks.close()
+        with suppress(PermanentError):  # hasys cannot have changed an instance that it cannot open.
+            if not await (await self.get_replica()).detach():
+                await self.release()
+                return
+        if self.keeper is not None:
+            await self.keeper.close()
+        self._released.set()
 
     def _is_desired_on_other_nodes(self) -> bool:
         """Return whether the database continues to exist on other nodes."""
@@ -524,6 +544,9 @@ class PostgresReplicaManager:
         for name, group in previous.groups.items():
             if all(node.name != self._context.node for node in group.spec.nodes):
                 continue
+            phases = map(adoption_phase, (group, self._context.cache.groups.get(name)))
+            if any(phase is not None and phase.is_handed_back for phase in phases):
+                continue  # A release would act on servers that belong to Patroni again.
             for resource in previous.resources(name).values():
                 if isinstance(resource, pb.PostgreSQL) and (ref := ref_of(resource)) not in self._replicas:
                     self._replicas[ref] = replica = ManagedReplica(self._context, resource)
@@ -557,6 +580,7 @@ class PostgresReplicaManager:
                 self._context.tasks.start_soon(replica.release)
             replica = self._replicas[ref] = ManagedReplica(self._context, resource, replica)
         replica.spec = resource.spec
+        replica.patroni_checks.reconcile()
         return replica
 
     def can_take_over(self, group: str) -> bool:

@@ -13,5 +13,7 @@ Before a rewind or a clone, :mod:`hasys.resources.postgresql.divergence_quaranti
 primary lacks, and :mod:`hasys.resources.postgresql.former_primary_wal_archiver` archives the WAL that a former primary
 still owes to the archive.
 
+:mod:`hasys.resources.postgresql.handover` takes running servers over from Patroni, and hands them back.
+
 The PostgreSQL client library is imported when the first replica runs.
 """

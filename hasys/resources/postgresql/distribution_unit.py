@@ -89,7 +89,7 @@ def parse_unit(properties: str) -> ServerUnit | None:
     start = _EXEC_START.match(next((value for name, value in pairs if name == "ExecStart"), ""))
     if start is None or (program := Path(start[1])).name not in _SERVER_PROGRAMS:
         return None
-    environment = _read_environment(pairs)
+    environment = read_environment(pairs)
     command = _VARIABLE.sub(lambda variable: environment.get(variable[1], ""), start[2])
     if program.name == "pg_ctl" and "start" not in command.split():
         return None
@@ -149,7 +149,7 @@ def _candidate_names() -> Iterator[str]:
                     yield name
 
 
-def _read_environment(properties: Iterable[tuple[str, str]]) -> Mapping[str, str]:
+def read_environment(properties: Iterable[tuple[str, str]]) -> Mapping[str, str]:
     """Return the variables of a unit. As in systemd, those from files take precedence."""
     assignments: list[str] = []
     for name, value in sorted(properties, key=lambda pair: pair[0] == "EnvironmentFiles"):

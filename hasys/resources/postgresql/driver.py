@@ -46,6 +46,8 @@ class ReplicaHandle(Protocol):
 
     async def stop(self, *, force: bool) -> None: ...
 
+    async def detach(self) -> None: ...
+
 
 class PostgreSQLDriver(Driver):
     """The driver of a PostgreSQL resource."""
@@ -76,7 +78,7 @@ class PostgreSQLDriver(Driver):
         return (CgroupTarget(str(self._handle.cgroup)),)
 
     async def adopt(self) -> bool:
-        return self._paths.is_record_current(self._paths.load_record())
+        return self.context.is_adopting() or self._paths.is_record_current(self._paths.load_record())
 
     def can_take_over(self, previous: Driver) -> bool:
         return isinstance(previous, PostgreSQLDriver) and previous._handle is self._handle
@@ -123,6 +125,7 @@ class PostgreSQLDriver(Driver):
                 self._handle.peers,
                 self._allow_alone,
                 lambda: self.context.get_supervision() is not Supervision.MAINTENANCE,
+                self.context.is_adopting,
             )
             if explain_deferral(self, result):
                 await self._wait_for_end_of_maintenance(replica, result)
@@ -161,6 +164,10 @@ class PostgreSQLDriver(Driver):
         """Run a checkpoint before the virtual IP is removed, so that the shutdown checkpoint has little to write."""
         if self._replica is not None:
             await self._replica.checkpoint()
+
+    async def detach(self) -> None:
+        await self._handle.detach()
+        self._handle.on_change = lambda: None
 
     async def stop(self, *, force: bool) -> None:
         await self._handle.stop(force=force)

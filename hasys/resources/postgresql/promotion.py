@@ -45,7 +45,7 @@ STOP_TIMEOUT_SECONDS = 60.0
 """The timeout for stopping a server that runs as a primary without authorization."""
 _FAST_REPLAY_SETTINGS = {"restore_command": "", "recovery_min_apply_delay": "0"}
 """The settings that make a standby finish its replay without delay."""
-_TIMELINE_QUERY = "select ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int"
+TIMELINE_QUERY = "select ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int"
 _REPLAY_STATUS_QUERY = """
 select (select count(*) from pg_stat_wal_receiver where pid is not null) as receivers,
   coalesce((pg_last_wal_receive_lsn() - '0/0')::bigint, 0) as received,
@@ -145,7 +145,7 @@ class PrimaryRole:
         await ensure_login(self._context, hosts)
         if await server.session.query_value("select pg_is_in_recovery()"):
             return False
-        timeline = await server.session.query_value(_TIMELINE_QUERY)
+        timeline = await server.session.query_value(TIMELINE_QUERY)
         if (record.primary, record.epoch, record.line) == (self._context.node, self._store.epoch, timeline):
             self._context.set_state(ReplicaState.PRIMARY, timeline=timeline)
             self._context.on_change()  # A driver that replaced another one needs the status even if it is unchanged.
@@ -370,7 +370,7 @@ class PrimaryRole:
                 await anyio.sleep(0.005)
         await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
         await unlogged_table_preservation.restore_unlogged_after_promotion(context.server)
-        timeline = await context.server.session.query_value(_TIMELINE_QUERY)
+        timeline = await context.server.session.query_value(TIMELINE_QUERY)
         if timeline != new_timeline:
             raise TemporaryError(
                 msg(

@@ -27,6 +27,10 @@ from hasys.resources.postgresql.backup.standby import support_backups
 from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.configuration.monitor import monitor_configuration
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
+from hasys.resources.postgresql.handover.detach import detach
+from hasys.resources.postgresql.handover.primary import PrimaryHandover
+from hasys.resources.postgresql.handover.standby import StandbyHandover
+from hasys.resources.postgresql.handover.state import remove_handover
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -158,11 +162,13 @@ class PostgresReplica:
             partial(self.restorer.discard_unused_data, store),
             partial(self.drill_restorer.remove_leftovers),
         ]
+
+        async def run_role() -> None:
+            await run_with_side_tasks(StandbyRole(self._context, store, get_primary).run, side_tasks)
+
         try:
             await self.restorer.finish_installation()
-            await self._context.restarter.run(
-                lambda: run_with_side_tasks(StandbyRole(self._context, store, get_primary).run, side_tasks)
-            )
+            await StandbyHandover(self._context, get_primary).run(partial(self._context.restarter.run, run_role))
         except PermanentError as e:
             self._context.set_state(ReplicaState.BROKEN, str(e))
             raise
@@ -193,6 +199,7 @@ class PostgresReplica:
         peers: Callable[[], Sequence[Peer]],
         allow_alone: bool,
         may_kill: Callable[[], bool] = lambda: True,
+        is_adopting: Callable[[], bool] = lambda: False,
     ) -> ServiceExit:
         """Become the primary and run until cancelled. :attr:`status` shows Primary once commits are acknowledged.
 
@@ -203,7 +210,7 @@ class PostgresReplica:
 
         ``wait_for_permit`` is awaited before the promotion. If ``allow_alone`` is false, commits wait for a synchronous
         standby instead of being acknowledged by a single replica. A server that stops responding is killed only once
-        ``may_kill`` returns True.
+        ``may_kill`` returns True. While ``is_adopting`` returns True, a primary must be running already.
         """
         context = self._context
         side_tasks = [
@@ -222,7 +229,8 @@ class PostgresReplica:
             context.set_state(ReplicaState.STARTING)  # Reset the state of an earlier epoch, before anything waits.
         try:
             await self.restorer.install_if_committed(store, wait_for_permit)
-            await context.restarter.run(run_role)
+            handover = PrimaryHandover(context, store, peers, allow_alone, is_adopting)
+            await handover.run(partial(context.restarter.run, run_role), wait_for_permit)
         except StartFailed as e:
             result = ServiceExit(str(e), e.code)
         except QueryFailed as e:
@@ -293,6 +301,17 @@ class PostgresReplica:
         await context.cluster.threads.run(debian_units.restore, context.cluster)
         await context.cluster.threads.run(context.settings.uninstall)  # Last, because it allows starts again.
         await context.cluster.threads.run(control_data.set_marker, context.cluster, ReplicaMarkerKind.NONE)
+        await context.cluster.threads.run(remove_handover, context.cluster.data)
+
+    async def detach(self) -> bool:
+        """Leave the running server to Patroni. No role may be running. Raise ``TemporaryError`` on failure.
+
+        Return False if hasys created this replica after the adoption, so that Patroni does not know it.
+        """
+        try:
+            return await detach(self._context)
+        except (OSError, SubprocessError) as e:
+            raise TemporaryError(concat(self._context.cluster.data, ": ", e)) from None
 
     async def checkpoint(self) -> None:
         """Write the dirty buffers of a serving primary, which shortens its stop. May overlap :meth:`run_primary`."""

@@ -7,7 +7,7 @@ import os
 import pwd
 import re
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,13 +16,13 @@ from types import MappingProxyType
 
 import anyio
 
-from hasys.linux import syscalls
+from hasys.linux import cgroup_migration, syscalls
 from hasys.linux.disks.process_holders import is_hung_after_kill
-from hasys.linux.procfs import read_value, started_at
+from hasys.linux.procfs import read_value, started_at, stat
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources.application import output_files, process, script_runner
-from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS
+from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup, find_mount
 from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import TemporaryError
@@ -61,6 +61,8 @@ select count(*) > 0 from pg_stat_activity join pg_roles on pg_roles.oid = usesys
 where pid = pg_backend_pid() and rolsuper
 """
 _APPEND_TO_LOG_SCRIPT = 'log=$1; shift; exec "$@" >>"$log" 2>&1'
+_FORWARD_OUTPUT_SCRIPT = "exec </proc/self/fd/1 >/dev/null 2>&1; systemd-cat -t postgres || exec cat"
+"""Copies the pipe that is its standard output to the journal, until the last writer has exited."""
 
 
 class PostgresServer:
@@ -110,6 +112,51 @@ class PostgresServer:
         if postmaster is None or postmaster.exited or started_at(postmaster.pid) != postmaster.start_ticks:
             return False
         return not is_hung_after_kill(postmaster.pid)
+
+    async def locate(self) -> bool:
+        """Find a server that another program has started, so that it can be signalled. Return whether there is one."""
+        pids = await self.cluster.threads.run(find_postmasters, self.cluster.data)
+        if len(pids) != 1 or (start_ticks := started_at(pids[0])) is None:
+            return False
+        with suppress(ProcessLookupError):
+            self._process = Process(pids[0], syscalls.pidfd_open(pids[0]), start_ticks)
+        return self.is_running()
+
+    async def attach(self) -> bool:
+        """Move a server that another program has started into the cgroup, and return whether there is one.
+
+        From then on it counts as a server of hasys. Raise ``OSError`` or ``HasysError`` on failure.
+        """
+        if not await self.locate():
+            return False
+        postmaster, self._process = self._process, None
+        assert postmaster is not None
+        self.paths.cgroup.create()
+        await self.cluster.threads.run(
+            cgroup_migration.move_until_none_left,
+            lambda: _process_tree(postmaster.pid, skip=set(self.paths.cgroup.pids())),
+            self.paths.cgroup.path,
+        )
+        self.paths.save_record(pid=postmaster.pid, started=postmaster.start_ticks)
+        self._process = postmaster
+        return True
+
+    async def detach(self) -> None:
+        """Move the server out of the reach of a fence, and forget it. Raise ``OSError`` or ``HasysError``."""
+        self.disconnect()
+        output = self.paths.output_file()
+        if _writes_to(self.paths.cgroup.pids(), self._output_pipe()):
+            # The server would block on a full pipe that no agent reads any more.
+            command, unmanaged = (
+                CommandSpec(("/bin/sh", "-c", _FORWARD_OUTPUT_SCRIPT)),
+                find_mount() / cgroup_migration.UNMANAGED_NAME,
+            )
+            await process.start(command, Cgroup(unmanaged), self._output_pipe())
+        await self.cluster.threads.run(cgroup_migration.evacuate, self.paths.cgroup.path)
+        self.paths.outputs.remove(output)
+        self.paths.cgroup.remove()
+        self.paths.delete_record()
+        self._process = None
 
     def is_executable_replaced(self) -> bool:
         """Return whether an update has replaced the server's executable since its start."""
@@ -480,6 +527,21 @@ def _process_title(pid: int) -> str:
         return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode("utf-8", "replace").strip()
     except OSError:
         return ""
+
+
+def _process_tree(root: int, skip: Collection[int]) -> list[int]:
+    """Return a process and its live descendants, parents first, except for those in ``skip``."""
+    statuses = {int(name): stat(int(name)) for name in os.listdir("/proc") if name.isdigit()}
+    tree, level = [], [root] if statuses.get(root) else []
+    while level:
+        tree += [pid for pid in level if pid not in skip and started_at(pid) is not None]
+        level = [pid for pid, status in statuses.items() if status is not None and status.parent in level]
+    return tree
+
+
+def _writes_to(pids: Iterable[int], pipe: Path) -> bool:
+    """Return whether the standard output or error of any of these processes is ``pipe``."""
+    return any(os.path.realpath(f"/proc/{pid}/fd/{fd}") == os.path.realpath(pipe) for pid in pids for fd in (1, 2))
 
 
 def _recovery_progress(pids: tuple[int, ...]) -> tuple[int, str]:

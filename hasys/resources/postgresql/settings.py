@@ -382,25 +382,30 @@ class ManagedConfig:
         if file.exists() and "disabled" not in (mode := re.sub(r"#.*", "", read_file(file))):
             self._rewrite_user_file(file, f"{_START_CONF_MARKER}\n{_WAS_MANUAL if 'manual' in mode else ''}disabled\n")
 
-    def uninstall(self) -> None:
-        """Remove everything that hasys added to the configuration, returning the cluster to the distribution."""
+    def uninstall(self, *, keep_main_file: bool = False) -> None:
+        """Remove everything that hasys added to the configuration, returning the cluster to the distribution.
+
+        A server that hasys has started needs its top-level file for as long as it runs (``keep_main_file``).
+        """
+        for file in (self.cluster.hba, self.cluster.ident):
+            if file.exists() and (after := without_managed_blocks(before := read_file(file))) != before:
+                self._rewrite_user_file(file, after)
+        self._password_file.unlink(missing_ok=True)
+        if not keep_main_file:
+            self.main_file.unlink(missing_ok=True)
+        self.withdraw()
+
+    def withdraw(self) -> None:
+        """Remove hasys's settings, but keep what the agent and a streaming standby need to log in."""
+        if self.main_file.exists():
+            self.write_main_file()  # It may have bypassed the user's files.
         start, config = self.cluster.config.parent / "start.conf", self.cluster.config
         if self._include_line in (text := read_file(config)):
             self._rewrite_user_file(config, text.replace(self._include_line, ""))
         if self.node_file.exists() and self.node_file.name not in (text := read_file(config)):
             self._rewrite_user_file(config, f"{text.rstrip()}\ninclude_if_exists = '{self.node_file.name}'\n")
-        for file in (self.cluster.hba, self.cluster.ident):
-            if file.exists():
-                self._rewrite_user_file(file, without_managed_blocks(read_file(file)))
         tls_files = [config.parent / name for name in ("hasys.crt", "hasys.key")]
-        for file in (
-            self.persistent_file,
-            self.runtime_file,
-            self.main_file,
-            self._defaults_file,
-            self._password_file,
-            *tls_files,
-        ):
+        for file in (self.persistent_file, self.runtime_file, self._defaults_file, *tls_files):
             file.unlink(missing_ok=True)
         # This comes last, because a server that starts now must not load any of the settings above.
         if _START_CONF_MARKER in (text := read_file(start)):

@@ -20,6 +20,7 @@ from hasys.model.database_replica_record import Pair, StandbySet
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.commit_wait_tracker import CommitWaitTracker
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
+from hasys.resources.postgresql.handover import pin
 from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
 from hasys.resources.postgresql.replica_context import ReplicaContext
@@ -159,6 +160,9 @@ class SyncReplication:
         snapshot = await self._sync_names.query_replication_state()
         self.standbys, self._waiting_at_join = self._store.record.standby_set, snapshot.waiting
         self._sync_names.value = snapshot.standby_names
+        if not snapshot.is_overridden and pin.is_pin(snapshot.standby_names):
+            await self._replace_pin(snapshot.standby_names)
+            return
         expected = format_standby_names(self.standbys) if self.standbys.is_synchronous else self._no_standby_value
         if not snapshot.is_overridden and snapshot.standby_names != expected:
             cause = msg(
@@ -166,6 +170,38 @@ class SyncReplication:
             )
             if await self._clear_record(cause):
                 await self._continue_without_standby()
+
+    async def _replace_pin(self, value: str) -> None:
+        """Record the standbys that commits waited for under Patroni. Commits keep waiting for them meanwhile."""
+        target = pin.find_nodes(value, {peer.name: peer.name for peer in self._peers()})
+        if not (target.is_synchronous and await self._wait_until_streaming(target)):
+            if await self._clear_record(
+                msg("postgresql.standby_change_timed_out", "the standbys did not catch up in time")
+            ):
+                await self._continue_without_standby()
+            return
+        position = 0
+        with anyio.move_on_after(CATCH_UP_TIMEOUT_SECONDS):
+            # A commit that is seen waiting proves that the pin is enforced, so commits need not be blocked.
+            while not await self._sync_names.probe_commit_waits():  # noqa: ASYNC110
+                await anyio.sleep(0.005)
+            position = await self._sync_names.wait_for_flush(target)
+        if not position:
+            await self._change_standbys(Selection(target))
+        elif await self._record_standbys(target, position, ""):
+            await self._sync_names.write_and_signal_reload(format_standby_names(target))
+
+    async def _wait_until_streaming(self, standbys: StandbySet) -> bool:
+        """Wait until the standbys stream under the names of their nodes. Return False if one seems to be down."""
+        stall, deadline = pin.StallDetector(), anyio.current_time() + RECONNECT_TIMEOUT_SECONDS
+        while anyio.current_time() < deadline:
+            snapshot = await self._sync_names.query_replication_state()
+            if set(standbys.names) <= {standby.name for standby in snapshot.standbys if standby.streams}:
+                return True
+            if stall.is_stalled(snapshot, anyio.current_time()):
+                break
+            await anyio.sleep(POLL_SECONDS)
+        return False
 
     def _policy(self) -> Policy:
         spec = self._context.get_spec()

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from hasys.node.health import main
+from hasys.node.health import permits
 from hasys.node.health.main import HealthChecker
 from hasys.util.http_server import HttpServer
 from hasys.v1 import api_pb2 as api
@@ -67,8 +67,8 @@ async def http_request(port: int, request: str) -> tuple[int, str]:
 async def test_endpoint_returns_200_and_503_as_soon_as_guard_withdraws_permit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(main, "GUARD_CACHE_SECONDS", 0.0)
-    monkeypatch.setattr(main, "GUARD_TIMEOUT_SECONDS", 0.1)
+    monkeypatch.setattr(permits, "GUARD_CACHE_SECONDS", 0.0)
+    monkeypatch.setattr(permits, "GUARD_TIMEOUT_SECONDS", 0.1)
     guard = FakeGuard()
     async with health_server(tmp_path, guard) as (_, port):
         assert await http_request(port, "GET /healthz/web HTTP/1.1") == (200, "web serves on n1\n")
