@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -25,7 +25,13 @@ def wait_until(condition: Callable[[], bool], timeout: float) -> bool:
     return True
 
 
-def run(command: Sequence[str], *, check: bool = True, timeout: float = TIMEOUT_SECONDS) -> tuple[int, str]:
+def run(
+    command: Sequence[str],
+    *,
+    check: bool = True,
+    timeout: float = TIMEOUT_SECONDS,
+    variables: Mapping[str, str] | None = None,
+) -> tuple[int, str]:
     """Return the exit status and the standard output of a command.
 
     Raise ``Refused`` if the command cannot be started or does not end in time, or if it fails and ``check`` is set.
@@ -36,7 +42,7 @@ def run(command: Sequence[str], *, check: bool = True, timeout: float = TIMEOUT_
     try:
         done = subprocess.run(
             command, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace",
-            timeout=timeout, env=environment, check=False,
+            timeout=timeout, env={**environment, **(variables or {})}, check=False,
         )  # fmt: skip
     except OSError as error:
         raise Refused(

@@ -25,6 +25,7 @@ ConditionPathExists=!{path}
 [Service]
 Restart=no
 KillMode=process
+RuntimeDirectoryPreserve=yes
 """
 
 
@@ -54,6 +55,11 @@ def block(unit: str, product: str) -> None:
     except OSError as error:
         raise cannot_change(path, error) from None
     commands.run(["systemctl", "daemon-reload"])
+
+
+def is_blocked(unit: str) -> bool:
+    """Return whether :func:`block` has written its drop-in."""
+    return _drop_in_path(unit).exists()
 
 
 def unblock(unit: str) -> None:

@@ -1,0 +1,176 @@
+"""Read a running Patroni cluster and build the plan of its adoption. Nothing is changed."""
+
+from __future__ import annotations
+
+import json
+import socket
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+from urllib.parse import urlsplit
+
+from hasys.adoption.patroni import plan
+from hasys.adoption.patroni.installation import Installation, find_active_units, lookup, read_installation
+from hasys.adoption.patroni.plan import LiveCluster, Member, StepSettings
+from hasys.adoption.patroni.rest_api import RestApi
+from hasys.adoption.patroni.vip_manager import find_vip_managers
+from hasys.adoption.product import AdoptionPlan, Inspection
+from hasys.importing.patroni import translate
+from hasys.importing.result import ImportResult
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError, Refused
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql.local_instance_discovery import (
+    PostgresCluster,
+    find_cluster,
+    read_setting_query_result,
+    start_setting_query,
+)
+
+
+def inspect(inspection: Inspection) -> AdoptionPlan:
+    """Return the plan. Raise ``Refused`` if there is no Patroni that could be read."""
+    installation = read_installation(inspection.unit or _find_unit(), inspection.config)
+    cluster = _read_cluster(installation, inspection.members)
+    members = sorted((m for m in cluster.members if m.node), key=lambda m: (not m.is_leader, m.node))
+    nodes = list(dict.fromkeys(member.node for member in members))
+    adoption = AdoptionPlan(ImportResult(), nodes=nodes, obstacles=list(plan.find_obstacles(cluster)))
+    if not (members and members[0].is_leader):
+        return adoption
+    try:
+        managers = find_vip_managers(str(installation.config.get("scope")))
+        adoption.result = translate(
+            installation.text,
+            sorted(nodes, key=lambda node: node != inspection.node),  # The file belongs to the first node.
+            dynamic=json.dumps(cluster.dynamic, indent=1),
+            leader=nodes[0],
+            tags={member.node: member.tags for member in members},
+        )
+        database = next(entry for entry in adoption.result.objects if entry["kind"] == "PostgreSQL")
+        values = _read_values(locate_server(installation, database["spec"]["cluster"]))
+    except HasysError as e:
+        adoption.obstacles.append(str(e))
+        return adoption
+    database["spec"]["patroniChecks"] = plan.build_checks_spec(cluster)
+    group = database["metadata"]["group"]
+    for manager in managers:
+        spec = {"address": manager.address, "after": [database["metadata"]["name"]]}
+        adoption.result.add_object("VirtualIP", f"{group[:56]}-ip", spec, group)
+    adoption.holders = {group: nodes[0]}
+    adoption.obstacles += _find_unit_obstacles(inspection, installation, nodes)
+    adoption.changes = list(plan.describe_changes(cluster, installation.unit, managers, values))
+    adoption.settings = StepSettings(
+        installation.unit,
+        installation.config_path if inspection.config else "",
+        {member.node: member.name for member in members},
+        {member.node: member.api_url for member in members},
+        [manager.unit for manager in managers],
+    ).to_map()
+    return adoption
+
+
+def _find_unit() -> str:
+    if len(found := find_active_units("*patroni*")) != 1:
+        raise Refused(
+            msg(
+                "adopt_patroni.unit_unknown",
+                "{count} units of Patroni are running on this node; run the command on a member, and name its unit "
+                "with --unit if there are several",
+                count=len(found),
+            )
+        )
+    return found[0]
+
+
+def _read_cluster(installation: Installation, nodes: Mapping[str, Sequence[str]]) -> LiveCluster:
+    config, api = installation.config, RestApi(installation.config)
+    listing = api.get("/cluster")
+    entries = sorted(listing.get("members", ()), key=lambda entry: not entry["role"].endswith("leader"))
+    # The leader is read first, so that WAL written meanwhile does not count as lag.
+    statuses = [RestApi(config, entry["api_url"]).status() for entry in entries]
+    members = [
+        _describe_member(entry, status, statuses[0], nodes) for entry, status in zip(entries, statuses, strict=True)
+    ]
+    return LiveCluster(config, api.get("/config"), members, "scheduled_switchover" in listing)
+
+
+def _describe_member(
+    entry: Mapping[str, Any], status: Mapping[str, Any], leader: Mapping[str, Any], nodes: Mapping[str, Sequence[str]]
+) -> Member:
+    name, is_leader = entry["name"], entry["role"].endswith("leader")
+    api_addresses = _resolve(urlsplit(entry["api_url"]).hostname or "")
+    addresses = {*api_addresses, *_resolve(entry.get("host", ""))}
+    matches = [node for node, known in nodes.items() if addresses & {a for host in known for a in _resolve(host)}]
+    streaming = [
+        row.get("application_name") for row in leader.get("replication", ()) if row.get("state") == "streaming"
+    ]
+    return Member(
+        name=name,
+        node=matches[0] if matches else name if name in nodes else "",
+        api_url=entry["api_url"],
+        addresses=api_addresses,
+        port=entry.get("port", 5432),
+        is_leader=is_leader,
+        is_replicating=status.get("state") == "running" and (is_leader or name in streaming),
+        lag=0
+        if is_leader
+        else (lookup(leader, "xlog", "location") or 0) - (lookup(status, "xlog", "replayed_location") or 0),
+        tags=entry.get("tags") or {},
+    )
+
+
+def _resolve(host: str) -> tuple[str, ...]:
+    try:
+        return tuple(sorted({str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)}))
+    except (OSError, UnicodeError):
+        return ()
+
+
+def locate_server(installation: Installation, name: str) -> PostgresCluster:
+    """Return the instance ``name`` as hasys finds it. Raise ``HasysError`` unless it is the one that Patroni runs."""
+    cluster = find_cluster(name)
+    if cluster.data.resolve() != installation.data.resolve():
+        raise Refused(
+            msg(
+                "adopt_patroni.other_data",
+                "Patroni runs {actual} on this node, but {config} belongs to {expected}; use the same directory on "
+                "every member, and set data_directory if the configuration lies outside of it",
+                actual=installation.data,
+                config=cluster.config,
+                expected=cluster.data,
+            )
+        )
+    if not cluster.socket_dir.is_absolute():
+        raise Refused(
+            msg(
+                "adopt_patroni.socket_relative",
+                "hasys needs an absolute path in unix_socket_directories; change it, and run 'patronictl restart'",
+            )
+        )
+    return cluster
+
+
+def _read_values(cluster: PostgresCluster) -> dict[str, str]:
+    names = (*plan.FORCED_SETTINGS, "max_slot_wal_keep_size", "max_wal_senders")
+    values = {}
+    for name, query in [(name, start_setting_query(cluster, name)) for name in names]:
+        with suppress(PermanentError):  # This version of PostgreSQL lacks the setting.
+            values[name] = read_setting_query_result(cluster.config.parent, query)
+    return values
+
+
+def _find_unit_obstacles(inspection: Inspection, installation: Installation, nodes: Sequence[str]) -> Iterator[str]:
+    if "pg_ctl" in installation.stop_commands:
+        yield msg(
+            "adopt_patroni.unit_stops_server",
+            "{unit} stops PostgreSQL when it ends; remove that command from the unit",
+            unit=installation.unit,
+        )
+    for node in nodes:
+        if node != inspection.node and inspection.run_on(node, ["systemctl", "is-active", "--", installation.unit])[0]:
+            yield msg(
+                "adopt_patroni.unit_missing",
+                "{unit} is not running on {node}; Patroni's unit must have the same name on every member",
+                unit=installation.unit,
+                node=node,
+            )

@@ -1,0 +1,75 @@
+"""Find the address that vip-manager moves with Patroni's leader. The functions block, and raise ``Refused``."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+import yaml
+
+from hasys.adoption.patroni.installation import find_active_units, read_unit
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+
+_OPTION = re.compile(r" --?([\w-]+)[= ]([^\s;-]\S*)")
+_FORMER_NAMES = {
+    "mask": "netmask",
+    "iface": "interface",
+    "key": "trigger-key",
+    "type": "dcs-type",
+    "hosting-type": "manager-type",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class VipManager:
+    unit: str
+    address: str
+    """The address with its prefix length."""
+    interface: str
+
+
+def find_vip_managers(scope: str) -> list[VipManager]:
+    """Return the running instances that follow the leader of the cluster ``scope``."""
+    found = (_parse_settings(unit, _read_settings(unit), scope) for unit in find_active_units("*vip-manager*"))
+    return [manager for manager in found if manager is not None]
+
+
+def _read_settings(unit: str) -> Mapping[str, str]:
+    """Return the settings under their present names. Options override variables, which override the file."""
+    properties, environment = read_unit(unit)
+    options = dict(_OPTION.findall(properties.get("ExecStart", "").partition("argv[]=")[2].partition(" ; ")[0]))
+    variables = {name[4:].lower().replace("_", "-"): value for name, value in environment.items() if name[:4] == "VIP_"}
+    stored: object = {}
+    if path := options.get("config") or variables.get("config"):
+        with suppress(OSError, yaml.YAMLError):  # The address is then reported as unknown.
+            stored = yaml.safe_load(Path(path).read_text("utf-8", "replace"))
+    return {
+        _FORMER_NAMES.get(name, name): str(value)
+        for source in (stored if isinstance(stored, dict) else {}, variables, options)
+        for name, value in source.items()
+        if value
+    }
+
+
+def _parse_settings(unit: str, settings: Mapping[str, str], scope: str) -> VipManager | None:
+    key = settings.get("trigger-key", "")
+    follows_leader = key in ("", "/leader", "/primary") or key.endswith(f"/{scope}/leader")
+    if not follows_leader and key.endswith("/leader"):
+        return None  # It belongs to another cluster.
+    with suppress(ValueError):
+        address = ipaddress.ip_interface(f"{settings.get('ip')}/{settings.get('netmask')}")
+        if settings.get("manager-type", "basic") == "basic" and follows_leader:
+            return VipManager(unit, str(address), settings.get("interface", ""))
+    raise Refused(
+        msg(
+            "adopt_patroni.vip_manager_unknown",
+            "{unit} does not put a plain address on the leader's interface, so hasys cannot take it over; stop that "
+            "unit, and add the address to the group after the adoption",
+            unit=unit,
+        )
+    )
