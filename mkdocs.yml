@@ -112,6 +112,7 @@ nav:
           - guides/monitors.md
           - guides/failover-policies.md
           - guides/group-dependencies.md
+          - guides/group-placement.md
           - guides/differences.md
           - guides/drills.md
       - Direct clients to a service:
@@ -282,6 +283,7 @@ nav:
           - development/decisions/0068-windows.md
           - development/decisions/0069-adoption.md
           - development/decisions/0070-ocf-resources.md
+          - development/decisions/0072-placement-rules-and-fencing-levels.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md

@@ -15,6 +15,7 @@ from hasys.model.cluster_view import (
     NodeObservation,
     Operation,
     OperationType,
+    PlacementRules,
     Resource,
     ResourceState,
 )
@@ -108,6 +109,7 @@ SITUATIONS: dict[GroupSituation, Change] = {
     GroupSituation.STOPPED: _with_group_fields(**NEVER_RAN | {"record": STOPPED_RECORD}),
     GroupSituation.NOBODY: _with_group_fields(**NEVER_RAN),
     GroupSituation.LOST: _with_observation(last_heard=LONG_AGO, confirmed=LONG_AGO),
+    GroupSituation.MISPLACED: _with_group_fields(rules=PlacementRules(apart_from=("db",))),
     GroupSituation.GAVE_UP: _with_observation(released={"web": 3}, message="its lease ended"),
     GroupSituation.LEAVING: _drain_n1,
     GroupSituation.CUT_OFF: _with_network_fault(FaultLevel.LINK, "eth0 has no carrier"),
@@ -158,7 +160,7 @@ def build_view(*changes: Change, operation: Operation | None = None) -> ClusterV
         silent_since=0.0,
         now=NOW,
         nodes=nodes,
-        groups={"web": group},
+        groups={"web": group} | {name: replace(WEB_GROUP, name=name) for name in group.rules.named},
         operations=(operation,) if operation is not None else (),
     )
 
@@ -170,7 +172,7 @@ def describe_decision(view: ClusterView) -> str:
         match step:
             case RecordWrite(_, _, None):
                 parts.append("the group is removed")
-            case RecordWrite(_, _, GroupRecord() as record):
+            case RecordWrite(_, "web", GroupRecord() as record):
                 parts += _describe_changes(group, record)
                 group = record
             case RecordWrite(_, node, NodeRecord() as record):

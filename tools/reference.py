@@ -40,6 +40,9 @@ def render_placement() -> str:
         "",
         "The table does not apply to operator commands. They also work in Manual mode and during a pause.",
         "",
+        "[Placement rules](../guides/group-placement.md) restrict the nodes in every row, and that page lists the order in",
+        "which the remaining nodes are preferred. For a paused group, the row about a placement rule applies last.",
+        "",
         "| situation | " + " | ".join(f"{policy}" for policy in AutomationPolicy) + " |",
         "|---|" + "---|" * len(AutomationPolicy),
     ]

@@ -6,7 +6,9 @@ from text. All times are in seconds on the leader's monotonic clock, and ``None`
 
 from __future__ import annotations
 
+from collections import ChainMap
 from collections.abc import Mapping
+from copy import copy
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
@@ -236,6 +238,26 @@ class DatabaseReplica:
     """The node reports this only while the record names no primary."""
 
 
+@dataclass(frozen=True, slots=True)
+class PlacementRules:
+    """The groups to which a group yields. See :mod:`hasys.placement.group_rules`."""
+
+    with_group: str = ""
+    apart_from: tuple[str, ...] = ()
+    prefer_with: tuple[str, ...] = ()
+    prefer_apart_from: tuple[str, ...] = ()
+
+    @property
+    def mandatory(self) -> tuple[str, ...]:
+        """The groups that the mandatory rules name."""
+        return (self.with_group, *self.apart_from) if self.with_group else self.apart_from
+
+    @property
+    def named(self) -> tuple[str, ...]:
+        """The groups that any rule names."""
+        return self.mandatory + self.prefer_with + self.prefer_apart_from
+
+
 MAX_FAULT_TIMES = 8
 """The number of entries kept in :attr:`GroupObservation.fault_times`."""
 
@@ -297,6 +319,7 @@ class Group:
     drain: float = 60.0
     """For a farm and its instances, the seconds that existing connections get to finish when a node leaves."""
     needs: tuple[str, ...] = ()
+    rules: PlacementRules = PlacementRules()
     stop_timeout: float = 60.0
     limit: FailoverLimit | None = None
     failback: float | None = None
@@ -511,3 +534,27 @@ class ClusterView:
     """
     changing_instances: frozenset[str] = frozenset()
     """The farm instances that a change is about to stop. Their clients are moved to other nodes first."""
+    yielding_groups: Mapping[str, list[str]] = field(init=False, compare=False)
+    """For each group that is named in a mandatory placement rule, the groups that have such a rule."""
+
+    def __post_init__(self) -> None:
+        yielding: dict[str, list[str]] = {}
+        for name, group in self.groups.items():
+            for other in group.rules.mandatory:
+                yielding.setdefault(other, []).append(name)
+        object.__setattr__(self, "yielding_groups", yielding)
+
+    def with_group_on(self, name: str, node: str) -> ClusterView:
+        """Return the view as if the group were assigned to ``node``, without copying the other groups."""
+        group = self.groups[name]
+        record = replace(group.record, assignment=replace(group.assignment, node=node))
+        return self._with_entry("groups", replace(group, record=record))
+
+    def with_node(self, node: Node) -> ClusterView:
+        """Return the view with one node replaced, without copying the other nodes."""
+        return self._with_entry("nodes", node)
+
+    def _with_entry(self, mapping: str, entry: Group | Node) -> ClusterView:
+        view = copy(self)
+        object.__setattr__(view, mapping, ChainMap({entry.name: entry}, getattr(self, mapping)))
+        return view

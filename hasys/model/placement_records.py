@@ -266,6 +266,8 @@ class GroupRecord:
 
     The group then stays on its node, because it could not start on another one.
     """
+    placement_wait: str = ""
+    """Why a placement rule delays the start on the assigned node (:mod:`hasys.placement.rule_enforcement`)."""
     destination: str = ""
     """The target node of an upcoming planned move (:mod:`hasys.placement.pre_switchover_sync`), or empty."""
     destination_until: int = 0

@@ -7,12 +7,15 @@ members are reachable. An asynchronous standby may lack commits, so it takes ove
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.placement_records import Phase
 from hasys.placement.node_conditions import condition_of
 
+_STREAMING_STATES = ("Following", "InStep")
 _UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
 
 
@@ -29,6 +32,25 @@ def explain_possible_loss(node: str, group: Group, view: ClusterView) -> str:
 def is_asynchronous_standby(node: str, group: Group) -> bool:
     """Return whether the node may take over although one of its replicas can lack acknowledged commits."""
     return any(not record.acknowledgements for _, record in _records_with_standby(node, group))
+
+
+def can_prepare(group: Group, view: ClusterView) -> bool:
+    """Return whether the group is serving, so that its primaries can bring a destination in sync."""
+    holder = view.nodes.get(group.assignment.node)
+    is_serving = holder is not None and not condition_of(holder, view).is_lost and not group.is_moving
+    return view.prepares_moves and is_serving and group.phase in (Phase.RUNNING, Phase.DEGRADED)
+
+
+def with_databases_assumed_in_sync(group: Group, node: str, view: ClusterView) -> Group:
+    """Return the group as it would be after every database that streams to the node had brought it in sync."""
+    if not can_prepare(group, view):
+        return group
+    records = dict(group.record.copies)
+    for name, replica_record in group.record.copies.items():
+        replica = group.replicas.get(name, {}).get(node)
+        if not replica_record.can_serve(node) and replica is not None and replica.state in _STREAMING_STATES:
+            records[name] = replace(replica_record.without_standbys(), partner=node)
+    return replace(group, record=replace(group.record, copies=records))
 
 
 def _records_with_standby(node: str, group: Group) -> Iterator[tuple[str, ReplicaRecord]]:

@@ -21,8 +21,10 @@ from hasys.placement import (
     group_decisions,
     group_dependencies,
     group_redundancy_check,
+    group_rules,
     node_decisions,
     operations,
+    rule_enforcement,
 )
 from hasys.placement.decision import Decision
 from hasys.placement.decision_builder import DecisionBuilder
@@ -52,7 +54,8 @@ def evaluate_placement_in_steps(builder: DecisionBuilder) -> Iterator[None]:
 
     Yield periodically so that a large cluster does not block the caller's other work.
     """
-    view, order = builder.view, group_dependencies.sort_by_dependencies(builder.groups)
+    view = builder.view
+    order = group_rules.sort_named_first(group_dependencies.sort_by_dependencies(builder.groups), builder.groups)
     for number, name in enumerate(sorted(view.nodes), 1):
         node_decisions.reconcile(builder, name)
         fencing.reconcile(builder, name)
@@ -63,6 +66,8 @@ def evaluate_placement_in_steps(builder: DecisionBuilder) -> Iterator[None]:
             operations.begin(builder, op)
     for number, name in enumerate(order, 1):
         group_decisions.reconcile(builder, name)
+        if name in builder.groups:
+            rule_enforcement.record_start_delay(builder, name)
         if number % OBJECTS_PER_STEP == 0:
             yield
     farms.reconcile(builder)

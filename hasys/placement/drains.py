@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import Group, Operation
 from hasys.model.coded_messages import msg
-from hasys.placement import farms, node_selection
+from hasys.placement import farms, group_rules, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
 
@@ -51,9 +51,13 @@ def _is_move_undecided(builder: DecisionBuilder, group: Group) -> bool:
     """Return whether only a later pass can tell if the group can move.
 
     This is the case while a quorum override is being adopted or a destination is being brought in sync, or if this
-    decision has just changed the assignment.
+    decision has just changed the assignment. A follower moves only after its anchors.
     """
-    return bool(group.seen.override_epochs or group.record.destination) or builder.has_new_epoch(group.name)
+    anchors = group_rules.anchors_of(group, builder.view)
+    return any(anchor.is_moving and anchor.assignment.node == group.assignment.node for anchor in anchors) or any(
+        member.seen.override_epochs or member.record.destination or builder.has_new_epoch(member.name)
+        for member in (group, *anchors)
+    )
 
 
 def check_progress(builder: DecisionBuilder, op: Operation) -> None:
@@ -76,7 +80,8 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     # Its clients drain.
     stuck = [group for group in stuck if not (group.owner and farms.explain_planned_stop(group, builder.view))]
     if stuck:
-        obstacles = node_selection.describe_ineligible_nodes(stuck[0], builder.view, without=[op.node])
+        first = min(stuck, key=lambda group: len(group_rules.anchors_of(group, builder.view)))
+        obstacles = node_selection.describe_ineligible_nodes(first, builder.view, without=[op.node])
         names = ", ".join(sorted(group.name for group in stuck))
         stay, them = ("stays", "it") if len(stuck) == 1 else ("stay", "them")
         text = msg(

@@ -1,7 +1,8 @@
 """Move a healthy group gracefully to a better node.
 
 A group moves if its monitors with action Prefer favor another node. A group with failback enabled also returns to a
-node of higher priority once both have been stable for the configured time.
+node that meets more of its placement preferences or has a higher priority, once all involved have been stable for the
+configured time.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.placement_records import Phase
 from hasys.model.timing import format_seconds
-from hasys.placement import network_fault_failover, node_selection, pre_switchover_sync
+from hasys.placement import group_rules, network_fault_failover, node_selection, pre_switchover_sync
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.role_table import AutomationPolicy, automation_policy_of
 
@@ -46,39 +47,49 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     target = find_failback_target(builder, name)
     if target is None:
         return
+    named = (builder.groups[other] for other in group.rules.named if other in builder.groups)
     due = (
         max(
+            *(builder.wait_start_time(other.seen.phase_since) for other in named),
             builder.wait_start_time(group.seen.phase_since),
             builder.wait_start_time(builder.nodes[target].seen.state_since),
         )
         + group.failback
     )
     if builder.check_deadline_or_schedule(due):
-        pre_switchover_sync.move_without_loss(
-            builder,
-            name,
-            target,
-            msg(
-                "placement.failback",
-                "failback: {node} has been healthy for {duration}",
-                node=target,
-                duration=format_seconds(group.failback),
-            ),
-        )
+        pre_switchover_sync.move_without_loss(builder, name, target, _describe_failback(builder, name, target))
+
+
+def _describe_failback(builder: DecisionBuilder, name: str, target: str) -> str:
+    group = builder.groups[name]
+    here, there = (
+        group_rules.count_unmet_preferences(node, group, builder.view) for node in (group.assignment.node, target)
+    )
+    if there < here:
+        return msg("placement.rule_failback", "failback: {node} meets more of its placement preferences", node=target)
+    return msg(
+        "placement.failback",
+        "failback: {node} has been healthy for {duration}",
+        node=target,
+        duration=format_seconds(group.failback or 0.0),
+    )
 
 
 def find_failback_target(builder: DecisionBuilder, name: str) -> str | None:
-    """Return the best node of higher priority that has no known problem, or None."""
+    """Return the best node that ranks higher than the current one and has no known problem, or None."""
     group = builder.groups[name]
-    current = group.find_candidate(group.assignment.node)
-    for node in node_selection.eligible_nodes(group, builder.view, without=[group.assignment.node]):
-        other = group.find_candidate(node)
-        if current is None or other is None or other.priority <= current.priority:
-            return None  # The remaining nodes have no higher priority.
+    holder, priorities = group.assignment.node, {candidate.node: candidate.priority for candidate in group.candidates}
+
+    def rank(node: str) -> tuple[int, int]:
+        return group_rules.count_unmet_preferences(node, group, builder.view), -priorities[node]
+
+    for node in sorted(node_selection.eligible_nodes(group, builder.view, without=[holder]), key=rank):
+        if holder not in priorities or rank(node) >= rank(holder):
+            return None  # The remaining nodes rank no higher.
         objection = (
             group.describe_monitor_failures(node)
             or group.describe_monitor_failures(node, MonitorAction.PREFER)
-            or node_selection.find_preflight_problem(node, group, builder.view)
+            or node_selection.find_planned_move_problem(node, group, builder.view)
         )
         if (
             node not in group.record.failures

@@ -26,6 +26,7 @@ from hasys.placement import (
     previous_holder_wait,
     restored_replicas,
     role_table_outcomes,
+    rule_enforcement,
     scheduled_operations,
     switchover_stop_supervisor,
 )
@@ -94,6 +95,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
             phase_override
             or group_dependencies.dependency_wait_phase(builder, name)
             or previous_holder_wait.blocked_phase_for_holders(builder, name)
+            or rule_enforcement.start_delay_phase(builder, name)
         )
         _record_phase(
             builder,

@@ -11,11 +11,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hasys.model.cluster_view import ClusterView, Group, ResourceState
+from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.group_phase import PhaseOverride, phase_of
+from hasys.placement.group_phase import PhaseOverride, has_begun_to_start, phase_of
 from hasys.placement.maintenance import explain_maintenance
 
 RECONNECT_GRACE_SECONDS = 30.0
@@ -81,11 +81,7 @@ def dependency_wait_phase(builder: DecisionBuilder, name: str) -> PhaseOverride:
 
 def is_waiting_for_dependency(group: Group) -> bool:
     """Return whether the group waits for a dependency and its node has not started any of its resources."""
-    has_begun = any(
-        group.is_resource_report_current(resource) and resource.state is not ResourceState.STOPPED
-        for resource in group.resources
-    )
-    return bool(group.record.waits) and not has_begun
+    return bool(group.record.waits) and not has_begun_to_start(group)
 
 
 def describe_missing_dependencies(builder: DecisionBuilder, name: str) -> str:

@@ -54,6 +54,14 @@ def has_stale_reports(group: Group, view: ClusterView) -> bool:
     )
 
 
+def has_begun_to_start(group: Group) -> bool:
+    """Return whether the assigned node has reported any resource as not stopped at the current epoch."""
+    return any(
+        group.is_resource_report_current(resource) and resource.state is not ResourceState.STOPPED
+        for resource in group.resources
+    )
+
+
 def _has_running_resource(group: Group) -> bool:
     """Return whether a resource runs at the current epoch, which implies that the previous holder is out."""
     return any(

@@ -15,8 +15,9 @@ from dataclasses import replace
 from hasys.model.cluster_view import ClusterView, Group, Node, Role
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import Phase
-from hasys.placement import adoptions, directory_replica_eligibility, farm_relays, node_selection
+from hasys.placement import adoptions, directory_replica_eligibility, farm_relays, group_rules, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import with_node_unreachable
 
 STABLE_SECONDS = 5.0
 """The time without relevant changes before the alert is raised or cleared."""
@@ -35,7 +36,7 @@ def _explain_differences(group: Group, view: ClusterView) -> str:
     if group.compared_with != group.assignment.node:
         return ""
     for node, summary in group.differences.items():
-        is_usable = node in view.nodes and not node_selection.find_obstacle(node, group, view)
+        is_usable = node in view.nodes and not node_selection.find_node_obstacle(node, group, view)
         if is_usable and not node_selection.explain_manual_only(node, group, view):
             return msg(
                 "placement.differences", "{summary}; see 'hasys diff {group}'", summary=summary, group=group.name
@@ -58,6 +59,10 @@ def explain_no_takeover(group: Group, view: ClusterView) -> str:
     if group.farm:
         return farm_relays.explain_not_redundant(group, view) or (
             describe_quorum_loss(holder, view) if is_needed_for_quorum else _describe_takeover_faults(view)
+        )
+    if group.rules.with_group in view.groups:
+        return _explain_follower_stays(group, view) or (
+            describe_quorum_loss(holder, view) if is_needed_for_quorum else ""
         )
     spare = [  # This runs in every decision, so stop at the first usable node.
         candidate.node
@@ -82,6 +87,45 @@ def explain_no_takeover(group: Group, view: ClusterView) -> str:
             concat(node, ": ", group.describe_monitor_failures(node) or _find_takeover_obstacle(node, group, view))
             for node in others
         ),
+    )
+
+
+def predict_anchor_failover(group: Group, view: ClusterView) -> str:
+    """Return the node of the follower's anchor after the loss of the follower's node, or "" if it would have none."""
+    anchors, holder = group_rules.anchors_of(group, view), group.assignment.node
+    if not anchors or holder not in view.nodes:
+        return ""
+    after = with_node_unreachable(holder, view)
+    for anchor in reversed(anchors):
+        if anchor.assignment.node == holder:
+            after = after.with_group_on(anchor.name, node_selection.select_node(anchor, after, without=[holder]) or "")
+    return after.groups[anchors[0].name].assignment.node
+
+
+def _explain_follower_stays(group: Group, view: ClusterView) -> str:
+    """Return why a follower would not start on the node to which its anchor would fail over, or "" if it would."""
+    anchor, node = group.rules.with_group, predict_anchor_failover(group, view)
+    if not node:
+        return msg(
+            "placement.rule_anchor_alone", "it must run with {other}, which no other node can take", other=anchor
+        )
+    after = with_node_unreachable(group.assignment.node, view).with_group_on(anchor, node)
+    if group.find_candidate(node) is None:
+        reason = msg("placement.rule_not_listed", "it is not a node of {group}", group=group.name)
+    else:
+        reason = (
+            node_selection.find_obstacle(node, group, after)
+            or node_selection.explain_manual_only(node, group, after)
+            or group.describe_monitor_failures(node)
+            or _find_takeover_obstacle(node, group, view)
+        )
+    return reason and msg(
+        "placement.rule_cannot_follow",
+        "{other} would fail over to {node}, which cannot take {group}: {reason}",
+        other=anchor,
+        node=node,
+        group=group.name,
+        reason=reason,
     )
 
 

@@ -6,7 +6,7 @@ not receive must lose its groups like an unreachable one, so the timeout counts 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node
@@ -152,3 +152,9 @@ def is_manual_only_target(node: str, group: Group, view: ClusterView) -> bool:
     if info is None or candidate is None:
         return False
     return info.site != view.primary_site if candidate.takeover is None else not candidate.takeover
+
+
+def with_node_unreachable(name: str, view: ClusterView) -> ClusterView:
+    """Return the view as if this leader had never heard from the node."""
+    node = view.nodes[name]
+    return view.with_node(replace(node, seen=replace(node.seen, last_heard=None, confirmed=None, connected=False)))

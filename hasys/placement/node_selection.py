@@ -5,7 +5,7 @@ Among the eligible nodes, the highest priority wins and the name breaks ties. Th
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -16,6 +16,7 @@ from hasys.placement import (
     database_eligibility,
     directory_replica_eligibility,
     farms,
+    group_rules,
     maintenance,
     network_fault_failover,
 )
@@ -24,6 +25,11 @@ from hasys.placement.node_conditions import condition_of, is_manual_only_target
 
 def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     """Return why the node cannot take the group now, or "" if it can."""
+    return find_node_obstacle(node, group, view) or group_rules.find_obstacle(node, group, view)
+
+
+def find_node_obstacle(node: str, group: Group, view: ClusterView) -> str:
+    """Return why the node cannot take the group, regardless of where other groups are, or "" if it can."""
     info = view.nodes.get(node)
     if info is None:
         return msg("placement.unknown_node", "unknown node")
@@ -59,6 +65,10 @@ def explain_manual_only(node: str, group: Group, view: ClusterView) -> str:
     """Return why the group does not move to this node automatically although it can run there, or "" if it does."""
     if not is_manual_only_target(node, group, view):
         return ""
+    anchor = view.groups.get(group.rules.with_group)
+    is_anchor_there = anchor is not None and anchor.assignment.node == node
+    if is_anchor_there and (not group.has_data or group_rules.has_live_holder(group, view)):
+        return ""  # The decision for the anchor covers its followers, as long as they lose no data.
     return msg(
         "placement.manual_only",
         "manual switchover only; run 'hasys switchover {group} --to {node}'",
@@ -139,8 +149,14 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
     """Return the best eligible node, or None if there is none.
 
     The criteria, most important first, are that the node serves clients (for a farm), has no preflight problem, reaches
-    its gateway, has no failed monitor, has not seen the group fail, has every commit, and is preferred by the monitors.
+    its gateway, has no failed monitor, has not seen the group fail, has every commit, leaves a node for the groups that
+    yield to this one, is preferred by the monitors, meets the group's preferences, and displaces no other group.
     """
+    return min(eligible_nodes(group, view, without=without), key=_ranking(group, view), default=None)
+
+
+def _ranking(group: Group, view: ClusterView, *, looks_ahead: bool = True) -> Callable[[str], tuple[int, ...]]:
+    """Return the sort key of :func:`select_node`. Without ``looks_ahead``, it ignores stranded groups."""
     instances = farms.instances_by_node(group, view) if group.farm else {}
     serving = {node for node, instance in instances.items() if farms.is_serving(instance, view)}
 
@@ -158,11 +174,103 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
             bool(group.describe_monitor_failures(node)),
             has_failed,
             database_eligibility.is_asynchronous_standby(node, group),
+            len(find_stranded_groups(node, group, view)) if looks_ahead else 0,
             not is_preferred,
             fault,
+            *_rank_by_rules(node, group, view),
         )
 
-    return min(eligible_nodes(group, view, without=without), key=rank, default=None)
+    return rank
+
+
+def _rank_by_rules(node: str, group: Group, view: ClusterView) -> tuple[int, bool]:
+    return group_rules.count_unmet_preferences(node, group, view), group_rules.displaces_group(node, group, view)
+
+
+def select_node_to_yield_to(group: Group, view: ClusterView, *, looks_ahead: bool = True) -> str | None:
+    """Return the best node for a group that a rule forces off its node, or None if there is none.
+
+    If its node is alive, the move must lose no data, but a streaming replica can still be brought in sync.
+    """
+    if not group_rules.has_live_holder(group, view):
+        nodes = eligible_nodes(group, view)
+    else:
+        nodes = [node for node in group.nodes_by_priority if not _find_yield_obstacle(node, group, view)]
+    return min(nodes, key=_ranking(group, view, looks_ahead=looks_ahead), default=None)
+
+
+def _find_yield_obstacle(node: str, group: Group, view: ClusterView) -> str:
+    prepared = database_eligibility.with_databases_assumed_in_sync(group, node, view)
+    return (
+        find_obstacle(node, prepared, view)
+        or explain_manual_only(node, group, view)
+        or database_eligibility.explain_possible_loss(node, prepared, view)
+    )
+
+
+def find_stranded_groups(node: str, group: Group, view: ClusterView) -> dict[str, str]:
+    """Return the groups that could not obey their rules if this group moved to the node, each with the reason."""
+    if group.name not in view.yielding_groups:
+        return {}
+    stranded: dict[str, str] = {}
+    after = view.with_group_on(group.name, node)
+    for name in group_rules.affected_groups(group.name, view):
+        other = view.groups.get(name)
+        if other is None or other.deleting or other.assignment.stopped:
+            continue
+        is_placed = group_rules.has_live_holder(other, view)
+        if is_placed and not group_rules.explain_violation(other, after):
+            continue
+        if pinned := group_rules.explain_pinned(other, view):
+            stranded |= {name: pinned} if is_placed else {}
+            continue
+        target = select_node_to_yield_to(other, after, looks_ahead=False)
+        if target is None:
+            stranded[name] = _describe_yield_obstacles(other, after)
+        elif problem := find_preflight_problem(target, other, after):
+            stranded[name] = concat(target, ": ", problem)
+        after = after.with_group_on(name, target or "")
+    return stranded
+
+
+def _describe_yield_obstacles(group: Group, view: ClusterView) -> str:
+    anchor = view.groups.get(group.rules.with_group)
+    if anchor is not None and group.find_candidate(node := anchor.assignment.node) is None:
+        return _describe_foreign_node(node, group, view)
+    nodes = group.nodes_by_priority if anchor is None else [anchor.assignment.node]
+    return join_texts("; ", (concat(node, ": ", _find_yield_obstacle(node, group, view)) for node in nodes))
+
+
+def _describe_foreign_node(node: str, group: Group, view: ClusterView) -> str:
+    """Explain that a follower does not list ``node``, to which its anchor is assigned."""
+    rule = group_rules.explain_rule_at(group.nodes_by_priority[0], group, view)
+    if not node:
+        return rule
+    return msg(
+        "placement.rule_foreign_node",
+        "{group} must run with {other}, but {node} is not one of its nodes",
+        group=group.name,
+        other=group.rules.with_group,
+        node=node,
+    )
+
+
+def explain_collateral_stop(node: str, group: Group, view: ClusterView) -> str:
+    """Return which running group could not obey its rules after a move of this group to the node, or ""."""
+    for name, reason in find_stranded_groups(node, group, view).items():
+        if group_rules.has_live_holder(view.groups[name], view):
+            return msg(
+                "placement.rule_would_strand",
+                "{other} would have to move too, but cannot ({reason}); fix that, or run 'hasys stop {other}' first",
+                other=name,
+                reason=reason,
+            )
+    return ""
+
+
+def find_planned_move_problem(node: str, group: Group, view: ClusterView) -> str:
+    """Return why a group that could stay on its node should not move to this eligible node, or ""."""
+    return find_preflight_problem(node, group, view) or explain_collateral_stop(node, group, view)
 
 
 def select_monitor_preferred_node(group: Group, view: ClusterView) -> str | None:
@@ -176,7 +284,7 @@ def select_monitor_preferred_node(group: Group, view: ClusterView) -> str | None
         for node in nodes
         if node not in group.record.failures and not network_fault_failover.fault_level(group, node, view)
     )
-    healthy = (node for node in healthy if not find_preflight_problem(node, group, view))
+    healthy = (node for node in healthy if not find_planned_move_problem(node, group, view))
     return next(
         (
             node
@@ -198,17 +306,31 @@ def select_node_without_failures(group: Group, view: ClusterView, *, without: It
         for node in eligible_nodes(group, view, without=without)
         if node not in group.record.failures and not group.describe_monitor_failures(node)
     )
-    return min(nodes, key=lambda node: bool(find_preflight_problem(node, group, view)), default=None)
+
+    def rank(node: str) -> tuple[int, ...]:
+        has_problem = bool(find_preflight_problem(node, group, view))
+        return has_problem, len(find_stranded_groups(node, group, view)), *_rank_by_rules(node, group, view)
+
+    return min(nodes, key=rank, default=None)
 
 
 def describe_ineligible_nodes(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
     """Describe for each node why it cannot take the group, for example "n2: Lost, no keep-alive"."""
     excluded = set(without)
     nodes = [node for node in group.nodes_by_priority if node not in excluded]
+    if (anchor := view.groups.get(group.rules.with_group)) is not None:
+        if group.find_candidate(anchor.assignment.node) is None:
+            return _describe_foreign_node(anchor.assignment.node, group, view)
+        if others := [node for node in nodes if node != anchor.assignment.node]:
+            rule = group_rules.explain_rule_at(others[0], group, view)
+            if anchor.assignment.node in excluded:
+                return rule
+            return concat(rule, "; ", describe_ineligible_nodes(group, view, without=[*excluded, *others]))
     reasons = {
         node: find_obstacle(node, group, view)
         or find_preflight_problem(node, group, view)
         or explain_manual_only(node, group, view)
+        or explain_collateral_stop(node, group, view)
         for node in nodes
     }
     return join_texts("; ", (concat(node, ": ", reason) for node, reason in reasons.items() if reason)) or msg(

@@ -22,11 +22,13 @@ from hasys.placement import (
     drains,
     fencing,
     group_dependencies,
+    group_rules,
     maintenance,
     network_fault_failover,
     node_selection,
     pre_switchover_sync,
     rolling_restart,
+    rule_enforcement,
     scheduled_operations,
 )
 from hasys.placement.decision_builder import DecisionBuilder
@@ -187,6 +189,8 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
         return _describe_move_in_progress(group)
     if op.node and op.node == assignment.node:
         return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
+    if reason := rule_enforcement.explain_refused_switchover(group, builder.view):
+        return reason
     if op.node:
         if group.find_candidate(op.node) is None:
             return msg(
@@ -197,7 +201,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
                 names=", ".join(group.nodes_by_priority),
             )
         reason = node_selection.find_obstacle(
-            op.node, pre_switchover_sync.with_databases_assumed_in_sync(group, op.node, builder.view), builder.view
+            op.node, database_eligibility.with_databases_assumed_in_sync(group, op.node, builder.view), builder.view
         )
         if reason:
             return msg(
@@ -224,6 +228,15 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
             reason=problem,
         )
     is_lost = assignment.node in builder.nodes and builder.get_node_condition(assignment.node).is_lost
+    can_stay = group_rules.has_live_holder(group, builder.view)
+    if can_stay and (reason := node_selection.explain_collateral_stop(target, group, builder.view)):
+        return msg(
+            "placement.node_cannot_take",
+            "{node} cannot take {group}: {reason}",
+            node=target,
+            group=op.group,
+            reason=reason,
+        )
     if group.disk_busy_reason and not is_lost:
         return msg(
             "placement.switchover_disk_busy",
@@ -234,7 +247,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
             reason=group.disk_busy_reason,
             target=target,
         )
-    if group.outdated_data_reason(target) and pre_switchover_sync.can_prepare(group, builder.view):
+    if group.outdated_data_reason(target) and database_eligibility.can_prepare(group, builder.view):
         return pre_switchover_sync.prepare(builder, op, target) or _KEEP_PENDING
     loss = database_eligibility.explain_possible_loss(target, group, builder.view)
     if loss and assignment.node and not is_lost:
@@ -282,7 +295,7 @@ def _begin_stop(builder: DecisionBuilder, op: Operation) -> str:
         builder.start_operation(op, assignment.epoch)
         return ""
     if group.is_moving:
-        return _describe_move_in_progress(group)
+        return "" if rule_enforcement.try_stop_while_yielding(builder, op) else _describe_move_in_progress(group)
     is_lost = assignment.node in builder.nodes and builder.get_node_condition(assignment.node).is_lost
     if group.owner and assignment.node and not is_lost:
         builder.start_operation(op, assignment.epoch + 1)  # It gets that epoch once its clients have drained.
@@ -312,6 +325,8 @@ def _start(builder: DecisionBuilder, op: Operation) -> str:
         return ""
     if group.is_moving:
         return _describe_move_in_progress(group)
+    if rule_enforcement.try_start_with_anchor(builder, op):
+        return ""
     return _begin_switchover(builder, op) if op.node else _assign_to_best_node(builder, op)
 
 
@@ -349,13 +364,15 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
     if op.node == group.assignment.node and group.phase in (Phase.RUNNING, Phase.DEGRADED):
         return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
     node = builder.nodes[op.node]
-    if builder.get_node_condition(op.node).is_lost or node.is_leaving or not node.runs_groups:
+    is_forbidden = bool(group_rules.find_obstacle(op.node, group, builder.view))
+    if builder.get_node_condition(op.node).is_lost or node.is_leaving or not node.runs_groups or is_forbidden:
         return msg(
             "placement.node_cannot_take",
             "{node} cannot take {group}: {reason}",
             node=op.node,
             group=op.group,
-            reason=node_selection.find_obstacle(op.node, group, builder.view),
+            reason=group_rules.find_obstacle(op.node, group, builder.view)
+            or node_selection.find_obstacle(op.node, group, builder.view),
         )
     incomplete = directory_replica_eligibility.explain_missing_writes(op.node, group, builder.view)
     loss = database_eligibility.explain_possible_loss(op.node, group, builder.view)
@@ -542,6 +559,7 @@ def _track_group_operation(builder: DecisionBuilder, op: Operation) -> None:
                 group=op.group,
             ),
             group_dependencies.running_dependents_warning(op.group, builder.groups),
+            rule_enforcement.stopping_followers_warning(op.group, builder.view),
         )
         builder.finish_operation(op, True, join_texts("; ", filter(None, parts)), op.record.epoch)
     elif group.phase in (Phase.FAILED, Phase.BLOCKED):

@@ -9,38 +9,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
+from hasys.model.cluster_view import Operation, OperationType
 from hasys.model.coded_messages import msg
-from hasys.model.placement_records import GroupRecord, Phase
+from hasys.model.placement_records import GroupRecord
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS, format_seconds
 from hasys.placement import database_eligibility, node_selection, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.node_conditions import condition_of
 
 LIFETIME_SECONDS = 20
 """The time after which a destination expires."""
 RENEW_MARGIN_SECONDS = 15
 """A destination is renewed when it has less time left than this."""
-_STREAMING_STATES = ("Following", "InStep")
-
-
-def can_prepare(group: Group, view: ClusterView) -> bool:
-    """Return whether the group is serving, so that its primaries can bring a destination in sync."""
-    holder = view.nodes.get(group.assignment.node)
-    is_serving = holder is not None and not condition_of(holder, view).is_lost and not group.is_moving
-    return view.prepares_moves and is_serving and group.phase in (Phase.RUNNING, Phase.DEGRADED)
-
-
-def with_databases_assumed_in_sync(group: Group, node: str, view: ClusterView) -> Group:
-    """Return the group as it would be after every database that streams to the node had brought it in sync."""
-    if not can_prepare(group, view):
-        return group
-    records = dict(group.record.copies)
-    for name, replica_record in group.record.copies.items():
-        replica = group.replicas.get(name, {}).get(node)
-        if not replica_record.can_serve(node) and replica is not None and replica.state in _STREAMING_STATES:
-            records[name] = replace(replica_record.without_standbys(), partner=node)
-    return replace(group, record=replace(group.record, copies=records))
 
 
 def with_switchover_destination(record: GroupRecord, node: str, wall: float) -> GroupRecord:
@@ -56,10 +35,11 @@ def with_switchover_destination(record: GroupRecord, node: str, wall: float) -> 
 def move_without_loss(builder: DecisionBuilder, name: str, node: str, cause: str) -> None:
     """Begin a graceful move that no fault has caused. Bring an asynchronous standby on ``node`` in sync first."""
     group = builder.groups[name]
-    if not (database_eligibility.is_asynchronous_standby(node, group) and can_prepare(group, builder.view)):
+    is_asynchronous = database_eligibility.is_asynchronous_standby(node, group)
+    if not (is_asynchronous and database_eligibility.can_prepare(group, builder.view)):
         builder.move_group(name, node, cause, "MoveStarted")
     elif group.record.destination in ("", node):  # Otherwise a switchover is being prepared, which comes first.
-        _renew_destination(builder, name, node)
+        renew_destination(builder, name, node)
 
 
 def prepare(builder: DecisionBuilder, op: Operation, node: str) -> str:
@@ -84,11 +64,12 @@ def prepare(builder: DecisionBuilder, op: Operation, node: str) -> str:
             duration=format_seconds(SYNC_TIMEOUT_SECONDS),
             group=op.group,
         )
-    _renew_destination(builder, op.group, node)
+    renew_destination(builder, op.group, node)
     return ""
 
 
-def _renew_destination(builder: DecisionBuilder, name: str, node: str) -> None:
+def renew_destination(builder: DecisionBuilder, name: str, node: str) -> None:
+    """Record ``node`` as the destination of the group, so that its replicas are brought in sync."""
     record = with_switchover_destination(builder.groups[name].record, node, builder.view.wall_time)
     if record is not builder.groups[name].record:
         builder.set_group_record(name, record)

@@ -14,7 +14,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import SEVERE_LEVEL
 from hasys.model.placement_records import NodeState, Phase
-from hasys.placement import failover_limits, maintenance, network_fault_failover, node_selection
+from hasys.placement import failover_limits, group_rules, maintenance, network_fault_failover, node_selection
 from hasys.placement.node_conditions import DISK_NOT_WRITABLE, STORE_UNREACHABLE, condition_of
 
 
@@ -25,6 +25,7 @@ class GroupSituation(StrEnum):
     STOPPED = "an operator stopped the group"
     NOBODY = "no node is assigned"
     LOST = "the node is lost, or receives nothing"
+    MISPLACED = "a placement rule of the group forbids the node"
     GAVE_UP = "the node's guard has fenced the group"
     LEAVING = "the node is drained, is shutting down, or is no longer a candidate"
     CUT_OFF = "the node reaches no host on the group's network, and another node is better connected"
@@ -62,6 +63,7 @@ class Outcome(StrEnum):
     STAY_UNFIT = "stays, Degraded, until the operator moves it"
     MOVE = "stops gracefully, then starts on another node"
     ESCAPE = "stops gracefully with a short timeout, then starts on another node"
+    YIELD = "stops gracefully, then starts on a node that its rules allow; without such a node it stays stopped"
     STOP = "stops gracefully"
     BLOCK = "waits for the operator"
 
@@ -78,6 +80,8 @@ _ROWS: dict[GroupSituation, tuple[Outcome, Outcome, Outcome, Outcome]] = {
     S.STOPPED: (O.BLOCK, O.BLOCK, O.BLOCK, O.BLOCK),
     S.NOBODY: (O.PLACE, O.PLACE, O.PLACE, O.BLOCK),
     S.LOST: (O.FAIL_OVER, O.BLOCK, O.BLOCK, O.BLOCK),
+    # Manual and the limit restrict the response to a fault, and a rule is none.
+    S.MISPLACED: (O.YIELD, O.YIELD, O.YIELD, O.STAY_UNFIT),
     S.GAVE_UP: (O.RESTART, O.RESTART_HERE, O.RESTART_HERE, O.BLOCK),
     # Draining and shutting down a node are commands, so neither Manual nor a pause blocks them.
     S.LEAVING: (O.MOVE, O.MOVE, O.MOVE, O.MOVE),
@@ -129,6 +133,9 @@ def situation_of(group: Group, view: ClusterView) -> tuple[GroupSituation, str]:
         return GroupSituation.LOST, msg(
             "placement.node_lost", "{node} is lost: {reason}", node=holder, reason=condition.reason
         )
+    violation = group_rules.explain_violation(group, view)
+    if violation and automation_policy_of(group, view) is not AutomationPolicy.PAUSED:
+        return GroupSituation.MISPLACED, violation
     if node.seen.released.get(group.name, 0) >= group.assignment.epoch:
         return GroupSituation.GAVE_UP, msg(
             "placement.fenced_by_guard", "fenced by the guard of {node}", node=holder
@@ -165,6 +172,8 @@ def situation_of(group: Group, view: ClusterView) -> tuple[GroupSituation, str]:
     unfit = group.describe_monitor_failures(holder)
     if unfit:
         return GroupSituation.UNFIT, unfit
+    if violation:  # A paused group stays, so a drain or a fault of its node matters more.
+        return GroupSituation.MISPLACED, violation
     return GroupSituation.SERVING, ""
 
 

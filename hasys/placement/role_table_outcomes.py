@@ -17,11 +17,13 @@ from hasys.placement import (
     failback,
     failover_limits,
     group_dependencies,
+    group_rules,
     maintenance,
     network_fault_failover,
     node_selection,
     pre_switchover_sync,
     restored_replicas,
+    rule_enforcement,
 )
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
@@ -90,6 +92,8 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
     group = builder.groups[name]
     if group.is_moving:
         return None
+    if phase_override := rule_enforcement.wait_for_anchor(builder, name):
+        return phase_override
     node = node_selection.select_node(group, builder.view)
     deadline = discovery_deadline(builder.view)
     preferred = _preferred_node(builder, group)
@@ -110,7 +114,10 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
                 "no node can run the group: {reason}",
                 reason=node_selection.describe_ineligible_nodes(group, builder.view),
             )
-            + restored_replicas.offer_forced_start(group, builder.view)
+            + (
+                rule_enforcement.offer_anchor_switchover(group, builder.view)
+                or restored_replicas.offer_forced_start(group, builder.view)
+            )
         )
     operation = group.assignment.operation if group.owner else ""  # A rolling restart tracks its instances by this.
     builder.set_group_assignment(
@@ -119,17 +126,22 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
             node, msg("placement.was_unassigned", "it was not running on any node"), operation=operation, revoke=False
         ),
     )
-    builder.add_group_event(
-        name, "GroupAssigned", node=node, cause=msg("placement.first_ready_node", "it is the group's first Ready node")
+    cause = (
+        msg("placement.rule_best_node", "it is the best Ready node under the group's placement rules")
+        if group.rules.named or name in builder.view.yielding_groups
+        else msg("placement.first_ready_node", "it is the group's first Ready node")
     )
+    builder.add_group_event(name, "GroupAssigned", node=node, cause=cause)
     return None
 
 
 def _preferred_node(builder: DecisionBuilder, group: Group) -> str | None:
     """Return the node that would be selected if every member were healthy."""
-    for name in group.nodes_by_priority:
+    unmet_preferences = partial(group_rules.count_unmet_preferences, group=group, view=builder.view)
+    for name in sorted(group.nodes_by_priority, key=unmet_preferences):
         node = builder.nodes.get(name)
         is_away = node is None or node.is_leaving or bool(node_selection.explain_manual_only(name, group, builder.view))
+        is_away = is_away or bool(group_rules.find_obstacle(name, group, builder.view))
         if node is not None and node.runs_groups and not is_away and name not in group.record.failures:
             return name
     return None
@@ -197,7 +209,7 @@ def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> P
     """Move a group gracefully off a node that is leaving.
 
     If no other node can take the group, a node that shuts down stops it and a drained node keeps it. A drained node
-    also keeps it while the only other node has a preflight problem.
+    also keeps it while the only other node has a preflight problem, or while the move would stop another group.
     """
     group = builder.groups[name]
     holder = group.assignment.node
@@ -206,7 +218,9 @@ def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> P
         return None
     node, info = node_selection.select_node(group, builder.view, without=[holder]), builder.nodes.get(holder)
     must_leave = info is None or bool(info.record.shutdown_boot_id) or group.find_candidate(holder) is None
-    if node is not None and (must_leave or not node_selection.find_preflight_problem(node, group, builder.view)):
+    is_drained = info is not None and info.record.drained
+    find_objection = node_selection.find_planned_move_problem if is_drained else node_selection.find_preflight_problem
+    if node is not None and (must_leave or not find_objection(node, group, builder.view)):
         pre_switchover_sync.move_without_loss(builder, name, node, cause)
     elif must_leave:
         return _stop_or_delete(
@@ -363,11 +377,15 @@ def _retry_on_least_failed_node(
     """Retry the group on the node where it has failed least often, preferring another node to the current one.
 
     That way a broken node is not retried forever while another one may have recovered. If there is no other choice, the
-    group is retried in place.
+    group is retried in place. A retry displaces no other group, which would otherwise move with every attempt.
     """
     group = builder.groups[name]
     holder = group.assignment.node
-    nodes = node_selection.eligible_nodes(group, builder.view, without=without)
+    nodes = [
+        node
+        for node in node_selection.eligible_nodes(group, builder.view, without=without)
+        if not group_rules.displaces_group(node, group, builder.view)
+    ]
     node = min(nodes, key=lambda candidate: (_failure_count(group, candidate), candidate == holder), default=holder)
     if node != holder:
         builder.move_group(name, node, cause, "Retrying")
@@ -473,5 +491,6 @@ _OUTCOME_HANDLERS: dict[Outcome, Callable[[DecisionBuilder, str, str], PhaseOver
     Outcome.STAY_UNFIT: _stay_degraded,
     Outcome.MOVE: _move_off_leaving_node,
     Outcome.ESCAPE: _move_off_unusable_node,
+    Outcome.YIELD: rule_enforcement.yield_node,
     Outcome.STOP: _stop_or_delete,
 }

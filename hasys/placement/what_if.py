@@ -9,16 +9,21 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation, OperationType
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.placement_records import OperationRecord, OperationState, Phase
-from hasys.placement import database_eligibility, node_selection, pre_switchover_sync
+from hasys.placement import database_eligibility, group_rules, node_selection, rule_enforcement
 from hasys.placement import group_dependencies as dependencies
 from hasys.placement.decide import evaluate_placement
 from hasys.placement.decision import RecordWrite
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.group_redundancy_check import describe_quorum_loss, explain_not_redundant, voting_members
-from hasys.placement.node_conditions import condition_of, discovery_deadline
+from hasys.placement.group_redundancy_check import (
+    describe_quorum_loss,
+    explain_not_redundant,
+    predict_anchor_failover,
+    voting_members,
+)
+from hasys.placement.node_conditions import condition_of, discovery_deadline, with_node_unreachable
 from hasys.placement.role_table import AutomationPolicy, automation_policy_of
 from hasys.placement.role_table_outcomes import explain_no_automatic_move
 
@@ -61,12 +66,22 @@ def predict_operation(operation: Operation, view: ClusterView) -> tuple[Operatio
     predictions = {}
     for name, group in builder.groups.items():
         before = view.groups[name].assignment.node
-        if name == operation.group or group.assignment.node != before or (leaving_node and before == leaving_node):
+        moves = group.assignment.node != before or _is_syncing_to_yield(group, builder.view)
+        if name == operation.group or moves or (leaving_node and before == leaving_node):
             predictions[name] = _predict_group(_live_holder(view.groups[name], view), group, builder)
     record = records.get(operation.name, operation.record)
     if operation.type is OperationType.STOP and not record.message:
-        record = replace(record, message=dependencies.running_dependents_warning(operation.group, view.groups))
+        warnings = (
+            dependencies.running_dependents_warning(operation.group, view.groups),
+            rule_enforcement.stopping_followers_warning(operation.group, view),
+        )
+        record = replace(record, message=join_texts("; ", filter(None, warnings)))
     return record, predictions
+
+
+def _is_syncing_to_yield(group: Group, view: ClusterView) -> bool:
+    """Return whether a placement rule moves the group as soon as the replica at its destination is in sync."""
+    return bool(group.record.destination and group_rules.explain_violation(group, view))
 
 
 def _assume_prepared(group: Group, operation: Operation, view: ClusterView) -> Group:
@@ -78,7 +93,7 @@ def _assume_prepared(group: Group, operation: Operation, view: ClusterView) -> G
     node = (is_switchover and operation.node) or node_selection.select_node(
         group, view, without=[group.assignment.node]
     )
-    return pre_switchover_sync.with_databases_assumed_in_sync(group, node or "", view)
+    return database_eligibility.with_databases_assumed_in_sync(group, node or "", view)
 
 
 def find_required_force_flag(operation: Operation, view: ClusterView) -> str:
@@ -202,6 +217,8 @@ def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) ->
     node, is_impaired = group.assignment.node, group.phase in (Phase.BLOCKED, Phase.DEGRADED)
     if node not in builder.nodes or builder.get_node_condition(node).is_lost:
         return Prediction(current_node, "", group.record.reason if is_impaired or node else group.assignment.cause)
+    if _is_syncing_to_yield(group, builder.view):
+        return Prediction(current_node, group.record.destination, is_graceful=True)
     problem = builder.nodes[node].seen.preflight_errors.get(group.name, "") if node != current_node else ""
     if node != current_node and not problem and database_eligibility.is_asynchronous_standby(node, group):
         problem = msg("placement.prediction_asynchronous", "the latest commits can be lost (asynchronous replication)")
@@ -226,10 +243,14 @@ def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, aft
         return Prediction(holder, holder, redundancy_problem=explain_not_redundant(group, after))
     if not view.two_node_takeover:
         return Prediction(holder, "", describe_quorum_loss(lost_node, view))
-    if automation_policy_of(group, view) in (AutomationPolicy.MANUAL, AutomationPolicy.PAUSED):
-        return Prediction(holder, "", explain_no_automatic_move(group, view))
+    for member in (group, *group_rules.anchors_of(group, view)):
+        is_reserved = automation_policy_of(member, view) in (AutomationPolicy.MANUAL, AutomationPolicy.PAUSED)
+        if is_reserved and member.assignment.node in ("", group.assignment.node):
+            cause = explain_no_automatic_move(member, view)
+            return Prediction(holder, "", cause if member is group else concat(member.name, ": ", cause))
     reason = explain_not_redundant(group, view)
-    node = "" if reason else node_selection.select_node(group, view, without=[lost_node]) or ""
+    target = predict_anchor_failover(group, view) or node_selection.select_node(group, view, without=[lost_node])
+    node = "" if reason else target or ""
     return Prediction(
         holder, node, reason, node_selection.describe_ineligible_nodes(group, after, without=[node]) if node else ""
     )
@@ -237,9 +258,7 @@ def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, aft
 
 def _view_with_node_lost(name: str, view: ClusterView) -> ClusterView:
     """Return the view as it would be once the node has been unreachable for long enough to count as lost."""
-    lost_node = view.nodes[name]
-    unreachable = replace(lost_node, seen=replace(lost_node.seen, last_heard=None, confirmed=None, connected=False))
-    after = replace(view, nodes={**view.nodes, name: unreachable})
+    after = with_node_unreachable(name, view)
     voters = voting_members(after)
     connected = sum(node.seen.connected for node in voters.values())
 

@@ -38,7 +38,7 @@ class DesiredState:
     attempt: int = 0
     retry_step: str = ""
     is_waiting: bool = False
-    """For HOLD, whether a group that this one needs is not running yet.
+    """For HOLD, whether a group that this one needs is not running yet, or a placement rule delays the start.
 
     The group must not begin to start then, but a start that is in progress continues.
     """
@@ -61,7 +61,7 @@ def compute_desired_state(group: pb.Group | None, node: str, override: OverrideS
         )
     if assignment.node == node:
         should_run = not (assignment.stopped or group.metadata.HasField("deleting"))
-        is_waiting = bool(group.status.waits)
+        is_waiting = bool(group.status.waits or group.status.placement_wait)
         return DesiredState(
             DesiredRole.HOLD,
             assignment.epoch,

@@ -58,11 +58,29 @@ class StandbyGroupsSender(ChangeSender):
                 and not is_in_maintenance(self._cache, name, group.status.assignment.node)
             }
         )
-        groups = {name: StandbyGroup(epoch, self._post_lease_activity_seconds(name)) for name, epoch in epochs.items()}
+        groups = {
+            name: StandbyGroup(epoch, max(map(self._post_lease_activity_seconds, taken_together)))
+            for name, epoch in epochs.items()
+            if (taken_together := self._with_remote_anchors(name)) <= epochs.keys()
+        }
         current = (self._guard.session, groups)
         if current != self._last_sent:
             await self._guard.set_standby(groups)
             self._last_sent = current
+
+    def _with_remote_anchors(self, name: str) -> set[str]:
+        """Return the group and those that it must run with, as far as they are not assigned to this node.
+
+        A follower is taken over only together with them, and no earlier.
+        """
+        names = {name}
+        while (group := self._cache.groups.get(name)) is not None:
+            name = group.spec.placement.with_group
+            anchor = self._cache.groups.get(name)
+            if not name or name in names or (anchor is not None and anchor.status.assignment.node == self._node):
+                break
+            names.add(name)
+        return names
 
     def _are_volumes_in_sync(self, group: pb.Group) -> bool:
         """Return whether the store lets this node serve the group's DRBD volumes."""

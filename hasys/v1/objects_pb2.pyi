@@ -985,6 +985,7 @@ class GroupStatus(_message.Message):
     STARTS_AT_FIELD_NUMBER: _builtins.int
     WAITS_FIELD_NUMBER: _builtins.int
     STUCK_FIELD_NUMBER: _builtins.int
+    PLACEMENT_WAIT_FIELD_NUMBER: _builtins.int
     DRILL_FIELD_NUMBER: _builtins.int
     DESTINATION_FIELD_NUMBER: _builtins.int
     DESTINATION_UNTIL_FIELD_NUMBER: _builtins.int
@@ -1010,6 +1011,10 @@ class GroupStatus(_message.Message):
     """The groups in spec.needs that are not running. No resource starts before they run, but running resources continue."""
     stuck: _builtins.bool
     """One of the groups in `waits` will not start by itself, or not soon, so the running resources stay on their node."""
+    placement_wait: _builtins.str
+    """Why a placement rule delays the start on the assigned node. No resource starts while this is set, but running
+    resources continue.
+    """
     destination: _builtins.str
     """The target node of an upcoming planned move. Its replicas are brought in sync first."""
     destination_until: _builtins.int
@@ -1074,6 +1079,7 @@ class GroupStatus(_message.Message):
         starts_at: _builtins.int = ...,
         waits: _builtins.str = ...,
         stuck: _builtins.bool = ...,
+        placement_wait: _builtins.str = ...,
         drill: Global___DrillReport | None = ...,
         destination: _builtins.str = ...,
         destination_until: _builtins.int = ...,
@@ -1083,7 +1089,7 @@ class GroupStatus(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "assignment", b"assignment", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

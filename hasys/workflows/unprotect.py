@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.group_placement import named_groups
 from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -198,9 +199,11 @@ def _in_start_order(objects: Sequence[pb.Object]) -> list[pb.Object]:
 
 
 async def _check_no_dependents(cluster: Client, name: str, groups: Sequence[pb.Group]) -> None:
-    """Refuse if another group needs this one, or serves reads from its replicas."""
+    """Refuse if another group needs this one, names it in a placement rule, or serves reads from its replicas."""
     monitors = (obj.monitor for obj in (await cluster.list("Monitor")).objects)
-    dependents = {group.metadata.name for group in groups if name in group.spec.needs}
+    dependents = {
+        group.metadata.name for group in groups if name in (*group.spec.needs, *named_groups(group.spec).values())
+    }
     dependents |= {monitor.metadata.group for monitor in monitors if monitor.spec.copy.group == name} - {name}
     if dependents:
         raise Refused(

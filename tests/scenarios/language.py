@@ -14,6 +14,7 @@ Each line holds one command:
 
 - Objects: ``cluster``, ``group``, ``nodes of GROUP NODE:PRIO...``, ``was GROUP NODE@EPOCH``, ``delete GROUP``,
   ``replicas GROUP PRIMARY [SYNC_STANDBY]``
+- Placement rules: ``rules of GROUP [with=GROUP] [apart=GROUPS] [prefer=GROUPS] [avoid=GROUPS]``
 - Farms: ``farm NAME NODE[:WEIGHT]... [drain=TIME] [needs=GROUP] with RESOURCE...``, ``weights of FARM
   NODE:WEIGHT...``, ``clients FARM``
 - Time: ``advance TIME``
@@ -35,7 +36,16 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from hasys.model.cluster_view import Candidate, FailoverLimit, Group, Operation, OperationType, Resource, Role
+from hasys.model.cluster_view import (
+    Candidate,
+    FailoverLimit,
+    Group,
+    Operation,
+    OperationType,
+    PlacementRules,
+    Resource,
+    Role,
+)
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.network_faults import FaultLevel, InterfaceFault, InterfaceLossPolicy
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
@@ -153,6 +163,13 @@ class Interpreter:
                 for word in args[with_index + 1 :]
             ),
         )
+        self.world.request_reconcile()
+
+    def _rules(self, args: list[str], line: str) -> None:
+        names = {key: tuple(value.split(",")) for key, _, value in (word.partition("=") for word in args[2:])}
+        apart, prefer, avoid = (names.get(key, ()) for key in ("apart", "prefer", "avoid"))
+        rules = PlacementRules("".join(names.get("with", ())), apart, prefer, avoid)
+        self.world.groups[args[1]] = replace(self.world.groups[args[1]], rules=rules)
         self.world.request_reconcile()
 
     def _farm(self, args: list[str], line: str) -> None:

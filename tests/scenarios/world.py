@@ -288,7 +288,7 @@ class World:
                 self._report(machine, group, r.name, ResourceState.STOPPED)
         if holder.permit_state(group.name, assignment.epoch, self.now) != "permitted":
             return
-        if group.record.waits and group.name not in machine.running:
+        if (group.record.waits or group.record.placement_wait) and group.name not in machine.running:
             return
         if machine.epochs.get(group.name) != assignment.epoch:
             machine.epochs[group.name], machine.attempts[group.name] = assignment.epoch, assignment.attempt
@@ -479,12 +479,16 @@ class World:
 
     # ------------------------------------------------------------ Invariants
     def check(self) -> None:
-        """Check S1a against the guards' own lease times, and S1b against the running resources."""
+        """Check S1a against the guards' own lease times, and S1b and ``apartFrom`` against the running resources."""
         for farm in [name for name, group in self.groups.items() if group.farm]:
             taken = 0
             for buckets in self.open_buckets(farm).values():
                 assert not taken & buckets, f"{self.now}: clients of {farm} are served twice"
                 taken |= buckets
+        for machine in self.machines.values():
+            for name in (name for name, states in machine.running.items() if states and name in self.groups):
+                for other in self.groups[name].rules.apart_from:
+                    assert not machine.running.get(other), f"{self.now}: {name} and {other} run on {machine.name}"
         for name in self.groups:
             holders = [
                 machine.name

@@ -15,6 +15,7 @@ from hasys.v1 import objects_pb2 as pb
 
 ETCD_ELECTION_SECONDS = 2.0
 """The time that etcd with its default settings may need to elect a leader. It accepts no writes in the meantime."""
+_SAFE = "safe"
 _GATEWAY = "gateway"
 _ALONE_ALLOWED = "alone-allowed"
 """The two-node policy under which both nodes may serve at once."""
@@ -37,12 +38,20 @@ _BOTH_MAY_WRITE_REQUIRED = msg(
     "with policy alone-allowed, both nodes write while the link between them is down, and the files of one "
     "are quarantined later: set bothMayWrite: true, or add a witness",
 )
+_APART_NEEDS_LEADER = msg(
+    "validation.apart_with_takeover",
+    "under this two-node policy the survivor takes over without a leader, so nothing could stop the other group "
+    "first: use preferApartFrom, or add a witness",
+)
 
 
 def check_two_node_replication(
     objects: Iterable[pb.Object], view: StateReader, policy: str, level: int = cluster_level.POSTGRESQL_OPERATIONS
 ) -> Iterator[Fault]:
-    """Yield faults for replicated data in a two-node cluster, where no third voter can decide which replica counts."""
+    """Yield faults for replicated data in a two-node cluster, where no third voter can decide which replica counts.
+
+    Groups that must be apart are refused too if the policy has takeovers.
+    """
     objects = list(objects)
     if policy == _GATEWAY:
         yield from _check_group_count(objects, view)
@@ -57,6 +66,8 @@ def check_two_node_replication(
                 yield Fault(ref_of(obj), "spec.replication", _ONLY_SYNCHRONOUS)
         elif policy == _ALONE_ALLOWED and lacks_consent:
             yield Fault(ref_of(obj), "spec.bothMayWrite", _BOTH_MAY_WRITE_REQUIRED)
+        elif policy not in ("", _SAFE) and obj.group.spec.placement.apart_from:
+            yield Fault(ref_of(obj), "spec.placement.apartFrom", _APART_NEEDS_LEADER)
         elif policy == _GATEWAY and obj.WhichOneof("kind") in ("shared_disk", "replicated_volume"):
             yield Fault(ref_of(obj), "kind", _DISK_NEEDS_ARBITER)
 

@@ -17,7 +17,7 @@ from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.placement_records import OperationState
-from hasys.placement import node_selection, pre_switchover_sync, what_if
+from hasys.placement import database_eligibility, node_selection, what_if
 from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.store.leader.max_start_duration import max_start_duration
 from hasys.store.leader.placement_input_conversion import operation_of
@@ -134,13 +134,14 @@ class WhatIfService:
             obstacles, gates = {}, {}
             for node in group.nodes_by_priority:
                 target = (
-                    pre_switchover_sync.with_databases_assumed_in_sync(group, node, view)
+                    database_eligibility.with_databases_assumed_in_sync(group, node, view)
                     if node == outcome.node
                     else group
                 )
-                obstacle = node_selection.find_obstacle(node, target, view) or node_selection.find_preflight_problem(
-                    node, group, view
-                )
+                # The groups that its rules name may move in the same step.
+                is_moving_too = any(other in outcomes for other in group.rules.mandatory)
+                find_obstacle = node_selection.find_node_obstacle if is_moving_too else node_selection.find_obstacle
+                obstacle = find_obstacle(node, target, view) or node_selection.find_preflight_problem(node, group, view)
                 if node != outcome.current_node and obstacle:
                     obstacles[node] = obstacle
                 if precondition := node_selection.find_unmet_precondition(node, group):

@@ -29,7 +29,7 @@ from hasys.model.message_codes import Code
 from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fault
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.timing import add_clock_drift_margin
-from hasys.placement import network_fault_failover
+from hasys.placement import group_rules, network_fault_failover
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant
@@ -400,8 +400,11 @@ class StatusBuilder:
         return assignment.post_lease_seconds_on(assignment.node) if assignment else 0.0
 
     def _compute_failover_bound(self, group: Group, view: ClusterView, overrun: float) -> float:
-        fence = max(0.0, overrun - view.timing.grant_expiry)
-        return view.timing.failover_bound + fence + max_start_duration(self._machine.members_of(group.name))
+        # A follower starts only after its anchors have ended on the lost node.
+        overruns = [self._post_lease_active_time(anchor.name) for anchor in group_rules.anchors_of(group, view)]
+        fence = max(0.0, max([overrun, *overruns]) - view.timing.grant_expiry)
+        wait = max(fence, group_rules.max_displacement_seconds(group, view))
+        return view.timing.failover_bound + wait + max_start_duration(self._machine.members_of(group.name))
 
 
 def _scheduled_operations(view: ClusterView | None) -> dict[str, tuple[Operation, ...]]:

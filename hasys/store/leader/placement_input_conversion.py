@@ -93,6 +93,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         owner=group.metadata.owner,
         drain=duration_field_seconds(spec.farm, "drain"),
         needs=tuple(spec.needs),
+        rules=_rules_of(spec.placement),
         stop_timeout=duration_field_seconds(failover, "stop_timeout"),
         limit=_failover_limit(failover.limit) if failover.HasField("limit") else None,
         failback=duration_field_seconds(failover.failback, "quiet") if failover.HasField("failback") else None,
@@ -119,6 +120,12 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
 def _adoption_of(group: pb.Group) -> GroupAdoption | None:
     phase, record = adoption_phase(group), group.status.adoption
     return None if phase is None else GroupAdoption(record.product, phase, record.holders.get(group.metadata.name, ""))
+
+
+def _rules_of(rules: pb.GroupPlacement) -> model.PlacementRules:
+    return model.PlacementRules(
+        rules.with_group, tuple(rules.apart_from), tuple(rules.prefer_with), tuple(rules.prefer_apart_from)
+    )
 
 
 def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseReplica]:

@@ -15,7 +15,13 @@ from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model import event_catalog
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.placement import directory_replica_eligibility, node_selection, pre_switchover_sync
+from hasys.placement import (
+    database_eligibility,
+    directory_replica_eligibility,
+    group_rules,
+    node_selection,
+    pre_switchover_sync,
+)
 from hasys.placement.decision import Event
 from hasys.placement.node_conditions import condition_of
 from hasys.store.leader.decision_writer import build_event
@@ -52,8 +58,8 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
     With ``prepared``, assume that the node has been the group's destination for long enough.
     """
     prepared = prepared and view.prepares_moves
-    if reason := node_selection.find_obstacle(
-        node, pre_switchover_sync.with_databases_assumed_in_sync(group, node, view) if prepared else group, view
+    if reason := node_selection.find_node_obstacle(
+        node, database_eligibility.with_databases_assumed_in_sync(group, node, view) if prepared else group, view
     ):
         return reason
     if not prepared and (reason := group.outdated_data_reason(node)):  # The other site cannot fetch what it lacks.
@@ -67,19 +73,40 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
     return node_selection.find_preflight_problem(node, group, view) if group.assignment.node else ""
 
 
+def _find_rule_obstacle(node: str, group: Group, view: ClusterView) -> str:
+    """Return the placement rule that the group would violate on the node once all groups are at the node's site."""
+    after = view
+    for other in (view.groups[name] for name in group.rules.mandatory if name in view.groups):
+        destination = choose_destination(other, view.nodes[node].site, view) if _starts_after_move(other, view) else ""
+        after = after.with_group_on(other.name, destination)
+    anchor = after.groups.get(group.rules.with_group)
+    has_no_destination = anchor is not None and not anchor.assignment.node  # The anchor is reported, or stays stopped.
+    return "" if has_no_destination else group_rules.explain_rule_at(node, group, after)
+
+
+def _count_stranded_groups(node: str, group: Group, view: ClusterView) -> int:
+    """Return how many of the groups that yield to this one could not start at the site if it started on the node."""
+    count = 0
+    for other in (view.groups[name] for name in view.yielding_groups.get(group.name, ())):
+        is_follower = other.rules.with_group == group.name
+        nodes = (n for n in _candidate_nodes_at_site(other, view.nodes[node].site, view) if (n == node) is is_follower)
+        count += _starts_after_move(other, view) and all(_find_obstacle(n, other, view, prepared=True) for n in nodes)
+    return count
+
+
 def choose_destination(group: Group, site: str, view: ClusterView) -> str:
     """Return the node at the site on which the group can start once the move is prepared, or "" if there is none."""
     eligible = [
         node
         for node in _candidate_nodes_at_site(group, site, view)
-        if not _find_obstacle(node, group, view, prepared=True)
+        if not (_find_obstacle(node, group, view, prepared=True) or _find_rule_obstacle(node, group, view))
     ]
 
-    def rank(node: str) -> tuple[bool, bool]:
+    def rank(node: str) -> tuple[int, bool, bool]:
         incomplete = bool(
             group.outdated_data_reason(node) or directory_replica_eligibility.explain_missing_writes(node, group, view)
         )
-        return node != group.record.destination, incomplete
+        return _count_stranded_groups(node, group, view), node != group.record.destination, incomplete
 
     return min(eligible, key=rank, default="")
 
@@ -87,7 +114,7 @@ def choose_destination(group: Group, site: str, view: ClusterView) -> str:
 def site_obstacles(group: Group, site: str, view: ClusterView, *, prepared: bool = False) -> str:
     """Return why the group could start on none of its nodes at the site, or "" if it could or has no node there."""
     obstacles = {
-        node: _find_obstacle(node, group, view, prepared=prepared)
+        node: _find_obstacle(node, group, view, prepared=prepared) or _find_rule_obstacle(node, group, view)
         for node in _candidate_nodes_at_site(group, site, view)
     }
     return (
@@ -97,10 +124,12 @@ def site_obstacles(group: Group, site: str, view: ClusterView, *, prepared: bool
     )
 
 
-def _starts_after_move(group: Group) -> bool:
+def _starts_after_move(group: Group, view: ClusterView) -> bool:
     """Return whether the group is meant to run at the new site after the switchover."""
-    assignment = group.assignment
-    return bool(group.record.starts_at) if assignment.stopped else bool(assignment.node) or not group.record.paused
+    return all(
+        bool(g.record.starts_at) if g.assignment.stopped else bool(g.assignment.node) or not g.record.paused
+        for g in (group, *group_rules.anchors_of(group, view))
+    )
 
 
 def _requires_destination_at_site(site: str, group: Group, view: ClusterView) -> bool:
@@ -108,7 +137,7 @@ def _requires_destination_at_site(site: str, group: Group, view: ClusterView) ->
     if group.has_data and not view.prepares_moves:
         return True
     if site != view.primary_site:
-        return _starts_after_move(group)
+        return _starts_after_move(group, view)
     # A move to the primary site only raises the cluster generation, so that the members of a site that has yielded can
     # rejoin. A group that does not run here may be waiting for one of those members.
     holder = view.nodes.get(group.assignment.node)
@@ -154,7 +183,7 @@ def list_blockers(site: str, view: ClusterView, *, groups_run: bool, prepared: b
 
 def destinations_at(site: str, view: ClusterView) -> dict[str, str]:
     """Return the node at the site for each group that can start there after the move."""
-    starting = (group for group in view.groups.values() if _starts_after_move(group) and not group.farm)
+    starting = (group for group in view.groups.values() if _starts_after_move(group, view) and not group.farm)
     return {
         group.name: node for group in starting if not group.owner and (node := choose_destination(group, site, view))
     }

@@ -194,15 +194,20 @@ class RollingRunner:
     # ------------------------------------------------------------------------------------------------ conditions
 
     async def _find_obstacles(self, status: api.StatusResponse) -> str:
-        movable = []
-        for group in plans.affected_groups(self.plan.members, status) if status.cluster.policy else ():
-            switchover = pb.OperationSpec(type=pb.OperationSpec.Switchover, group=group.name)
-            if (
-                not group.redundant
-                and not (await self._cluster.what_if(api.WhatIfRequest(operation=switchover))).refused
-            ):
-                movable.append(group.name)
+        groups = plans.affected_groups(self.plan.members, status) if status.cluster.policy else ()
+        movable = [group.name for group in groups if not group.redundant and await self._can_switch_over(group.name)]
         return join_texts("; ", dict.fromkeys(plans.find_obstacles(self.plan.members, status, movable)))
+
+    async def _can_switch_over(self, name: str) -> bool:
+        """Return whether the group could be switched over, by itself or with the group that it must run with."""
+        tried = set()
+        while name and name not in tried:
+            tried.add(name)
+            switchover = pb.OperationSpec(type=pb.OperationSpec.Switchover, group=name)
+            if not (await self._cluster.what_if(api.WhatIfRequest(operation=switchover))).refused:
+                return True
+            name = (await self._cluster.get("Group", name)).group.spec.placement.with_group
+        return False
 
     async def _find_unavailable_peers(self, status: api.StatusResponse) -> str:
         """Describe the other members that are out of service. One may have failed while the command was running."""

@@ -9,6 +9,7 @@ import pytest
 from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.quorum_mode_restrictions import check_two_node_replication
 from hasys.api.schema.validation import check_objects
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.nodes import node
@@ -83,6 +84,12 @@ def test_named_group_cannot_be_deleted(log: CommandLog) -> None:
     log.must_put(placed("db"), placed("app", prefer_with=["db"]))
     assert len(check_deletion(Ref("Group", "", "db"), log.machine)) == 1
     assert check_deletion(Ref("Group", "", "app"), log.machine) == []
+
+
+@pytest.mark.parametrize(("policy", "count"), [("safe", 0), ("arbiter", 1), ("gateway", 1), ("alone-allowed", 1)])
+def test_apart_is_refused_if_a_node_takes_over_without_a_leader(log: CommandLog, policy: str, count: int) -> None:
+    objects = [placed("db"), placed("batch", apart_from=["db"]), placed("app", with_group="db")]
+    assert len(list(check_two_node_replication(objects, log.machine, policy))) == count
 
 
 def fencing(*devices: pb.FencingDevice, **spec: Any) -> pb.Object:

@@ -314,3 +314,14 @@ async def test_override_is_reported_when_split_brain_record_cannot_be_written(tm
     _, ended = await reported_messages(tmp_path, OVERRIDE_STARTED, OVERRIDE_REVOKED)
     assert "revoked by n1" in ended
     assert not has_message(ended, "agent.split_brain_record")
+
+
+@pytest.mark.parametrize(("is_anchor_paused", "expected"), [(False, {"web", "app"}), (True, set())])
+async def test_follower_is_taken_over_only_with_its_anchor(is_anchor_paused: bool, expected: set[str]) -> None:
+    cache, guard = ObjectCache(), RecordingGuard()
+    anchor, follower = group_on_n2(), group_on_n2()
+    anchor.status.paused = is_anchor_paused
+    follower.metadata.name, follower.spec.placement.with_group = "app", "web"
+    cache.apply(WatchBatch([(kinds.wrap(anchor), False), (kinds.wrap(follower), False)], synced=True))
+    await StandbyGroupsSender(cache, guard, NODE)._send()
+    assert [set(update) for update in guard.updates] == [expected]
