@@ -15,7 +15,7 @@ from tests.support.lab import adoption
 from tests.support.lab.environment import VIP, pause
 from tests.support.lab.patroni import GROUP, TIMEOUT_SECONDS, PatroniLab, Setup, Writer, patroni_lab
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
 CLIENT_PAUSE_SECONDS = 0.01
 HAPROXY_FALL_SECONDS = 10.0
