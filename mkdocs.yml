@@ -85,6 +85,7 @@ nav:
           - guides/ansible.md
           - guides/migration.md
           - guides/migrate-from-keepalived.md
+          - guides/migrate-from-patroni.md
           - guides/migrate-from-hasys-v5.md
           - guides/uninstall.md
       - Protect services and data:
@@ -284,6 +285,7 @@ nav:
           - development/decisions/0069-adoption.md
           - development/decisions/0070-ocf-resources.md
           - development/decisions/0072-placement-rules-and-fencing-levels.md
+          - development/decisions/0073-adoption-from-patroni.md
   - 한국어:
       - ko/README.md
       - ko/first-cluster.md
