@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.coded_messages import msg
+from hasys.model.farm_names import instance_name
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
@@ -20,6 +21,8 @@ class GroupCheck(Check):
 
     async def run(self) -> CheckResult:
         name = self._spec.name
+        if self._spec.same_node and self._agent.group_status(instance_name(name, self._node)) is not None:
+            name = instance_name(name, self._node)  # A farm is on this node if its instance is.
         status = self._agent.group_status(name)
         if status is None:
             return CheckResult(msg("check.group_missing", "group {name} does not exist", name=name))

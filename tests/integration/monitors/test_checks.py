@@ -622,6 +622,8 @@ async def test_service_check_is_inconclusive_when_systemd_does_not_respond() -> 
     [
         (mpb.GroupMonitor(name="db"), ""),
         (mpb.GroupMonitor(name="db", same_node=True), english("check.group_elsewhere", name="db", node="n1")),
+        (mpb.GroupMonitor(name="www", same_node=True), ""),
+        (mpb.GroupMonitor(name="api", same_node=True), english("check.group_phase", name="api@n2", phase="Failed")),
         (mpb.GroupMonitor(name="off"), english("check.group_phase", name="off", phase="Stopped")),
         (mpb.GroupMonitor(name="off", phases=["Stopped"]), ""),
         (mpb.GroupMonitor(name="none"), english("check.group_missing", name="none")),

@@ -25,6 +25,10 @@ class FakeAgentState:
     groups: Mapping[str, pb.GroupStatus] = {
         "db": pb.GroupStatus(phase="Running", assignment=pb.Assignment(node="n1")),
         "off": pb.GroupStatus(phase="Stopped"),
+        "www": pb.GroupStatus(phase="Running", assignment=pb.Assignment(node="n1")),
+        "www@n2": pb.GroupStatus(phase="Running", assignment=pb.Assignment(node="n2")),
+        "api": pb.GroupStatus(phase="Running", assignment=pb.Assignment(node="n2")),
+        "api@n2": pb.GroupStatus(phase="Failed", assignment=pb.Assignment(node="n2")),
     }
     processes: Mapping[str, str] = {"Guard": english("check.guard_unresponsive"), "Store": ""}
 
