@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
+from hasys.importing.pacemaker.agent_source import AgentReader, drop_unread_parameters, read_installed_agent
 from hasys.importing.pacemaker.crm_syntax import has_statement, parse_crm
 from hasys.importing.pacemaker.elements import parse_xml
 from hasys.importing.pacemaker.fencing import is_fence_device, write_fencing
@@ -36,6 +37,7 @@ __all__ = [
     "looks_like_cib",
     "looks_like_crm",
     "parse_status",
+    "read_installed_agent",
     "translate",
 ]
 
@@ -59,12 +61,18 @@ def parse_status(text: str) -> ClusterStatus | None:
 
 
 def translate(
-    text: str, nodes: Sequence[str] = (), *, renamed: Mapping[str, str] | None = None, include_inactive: bool = False
+    text: str,
+    nodes: Sequence[str] = (),
+    *,
+    renamed: Mapping[str, str] | None = None,
+    include_inactive: bool = False,
+    read_agent: AgentReader = lambda agent: None,
 ) -> PacemakerImport:
     """Translate a configuration in either syntax into manifests.
 
     ``nodes`` are the names of the nodes in hasys, by default those in the file. ``renamed`` maps names in Pacemaker to
-    names in hasys. With ``include_inactive``, stopped and unmanaged resources are imported like the others.
+    names in hasys. With ``include_inactive``, stopped and unmanaged resources are imported like the others. With
+    ``read_agent``, such as :func:`read_installed_agent`, the parameters that an agent never reads are left out.
 
     Raise ``Refused`` if the input is not a configuration or its nodes are unknown. Anything else that cannot be
     translated is listed in ``omissions``.
@@ -81,14 +89,17 @@ def translate(
     config = read_configuration(root, result)
     resolve_nodes(config, [node.partition("=")[0] for node in nodes], renamed or {}, result)
     refused: dict[Resource, Unsupported] = {}
-    sensors = _read_sensors(config, refused)
+    sensors = _read_sensors(config, refused, result)
     locations = LocationEvaluator(config, {sensor.attribute: sensor for sensor in sensors})
     members = _build_members(config, locations, refused, include_inactive, result)
+    for member in members.values():
+        drop_unread_parameters(member.primitive, member.translation, read_agent)
     write_groups(plan_groups(config, members, refused, result), result)
     write_fencing(config, locations, result)
     for primitive, error in refused.items():
         result.omit(primitive.line, primitive.id, error.reason, error.severity)
     for sensor in sensors:
+        locations.report_unused(sensor.primitive, result)
         if sensor.primitive.id not in result.resources:
             reason = msg("pacemaker_import.sensor_unused", "no rule of an imported resource tests its attribute")
             result.omit(sensor.primitive.line, sensor.primitive.id, reason, Severity.HARMLESS)
@@ -101,11 +112,11 @@ def _is_xml(text: str) -> bool:
     return text.lstrip("\ufeff \t\r\n").startswith("<")
 
 
-def _read_sensors(config: Configuration, refused: dict[Resource, Unsupported]) -> list[Sensor]:
+def _read_sensors(config: Configuration, refused: dict[Resource, Unsupported], result: PacemakerImport) -> list[Sensor]:
     sensors = []
     for primitive in filter(is_sensor, config.primitives()):
         try:
-            sensors.append(read_sensor(primitive))
+            sensors.append(read_sensor(primitive, result))
         except Unsupported as error:
             refused[primitive] = error
     return sensors
@@ -116,7 +127,7 @@ def _build_members(
     result: PacemakerImport,
 ) -> dict[Resource, Member]:  # fmt: skip
     members: dict[Resource, Member] = {}
-    claims: dict[str, Resource] = {}
+    claims: dict[str, list[Member]] = {}
     for primitive in config.primitives():
         if is_sensor(primitive) or is_fence_device(primitive):
             continue
@@ -130,14 +141,21 @@ def _build_members(
                     "pacemaker_import.included_inactive", "is stopped or unmanaged in Pacemaker, but hasys starts it"
                 )
                 result.record_behavior_difference(text, primitive.line)
-            member = build_member(config, primitive, locations)
-            spec = member.translation.spec
-            claim = spec.get("address", "").partition("/")[0] or spec.get("unit", "")
-            if claim and (other := claims.setdefault(claim, primitive)) is not primitive:
-                raise Unsupported(
-                    msg("pacemaker_import.claimed", "{other} also uses {value}", other=other.id, value=claim)
-                )
+            member = build_member(config, primitive, locations, result)
+            _claim(member, claims)
             members[primitive] = member
         except Unsupported as error:
             refused[primitive] = error
     return members
+
+
+def _claim(member: Member, claims: dict[str, list[Member]]) -> None:
+    """Record the address or the unit of a member. Raise ``Unsupported`` if an earlier member conflicts with it."""
+    spec = member.translation.spec
+    value = spec.get("address", "").partition("/")[0] or spec.get("unit", "")
+    for other in claims.get(value, ()) if value else ():
+        if "address" in spec or member.placement.scores.keys() & other.placement.scores.keys():
+            raise Unsupported(
+                msg("pacemaker_import.claimed", "{other} also uses {value}", other=other.primitive.id, value=value)
+            )
+    claims.setdefault(value, []).append(member)

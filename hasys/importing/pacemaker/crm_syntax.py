@@ -46,7 +46,7 @@ def parse_crm(text: str) -> Element:
     cib = Element("cib", 1)
     configuration = cib.add("configuration", 1)
     statements = _Statements(configuration)
-    for words, source, is_balanced in _split_statements(text):
+    for words, source, is_balanced in _split_statements(text, configuration):
         try:
             if words[0].text == "xml":
                 statements.add_xml(source, words[0].line)
@@ -55,8 +55,8 @@ def parse_crm(text: str) -> Element:
             else:
                 statements.add(words)
         except (_InvalidStatement, Refused):
-            names = [name for word in words[1:] for name in re.findall(r"[\w.-]+", word.text)]
             keyword = words[0].text if words[0].text in KEYWORDS else ""
+            names = [name for word in words[bool(keyword) :] for name in re.findall(r"[\w.-]+", word.text)]
             configuration.add("unreadable", words[0].line, {"keyword": keyword, "names": " ".join(names)})
     statements.link()
     return cib
@@ -72,8 +72,11 @@ def _strip_prefix(line: str) -> str:
     return line[match.end() :] if (match := _PREFIX.match(line)) else line
 
 
-def _split_statements(text: str) -> Iterator[tuple[list[_Word], str, bool]]:
-    """Yield the words of each statement, its text, and whether its quotes are balanced."""
+def _split_statements(text: str, configuration: Element) -> Iterator[tuple[list[_Word], str, bool]]:
+    """Yield the words of each statement, its text, and whether its quotes are balanced.
+
+    Add an element ``continuation`` for each line that continues a statement without a preceding backslash.
+    """
     statements: list[list[tuple[int, str]]] = []
     is_continued = False
     for number, line in enumerate(re.split(r"\r\n?|\n", text.lstrip("\ufeff")), 1):
@@ -85,6 +88,8 @@ def _split_statements(text: str) -> Iterator[tuple[list[_Word], str, bool]]:
         # No statement begins with these words, so they continue the previous one even if its backslash was lost.
         if not is_continued and not (statements and (first in _CLAUSES or first == "rule" or "=" in first)):
             statements.append([])
+        elif not is_continued:
+            configuration.add("continuation", number)
         is_continued = line.endswith("\\")
         statements[-1].append((number, line[:-1] if is_continued else line + " "))
     for parts in statements:
@@ -234,11 +239,11 @@ def _parse_pairs(cursor: _Cursor, element: Element) -> None:
             reference, _, name = word[1:].partition(":")
             element.add("nvpair", cursor.line, {"id-ref": reference, **({"name": name} if name else {})})
             continue
-        match = re.fullmatch(r"(?:\$([\w.-]+):)?([\w.#:/-]+)(?:=(.*))?", word, re.DOTALL)
+        # crmsh also accepts a name alone, but such a word is more often the rest of an unquoted password.
+        match = re.fullmatch(r"(?:\$([\w.-]+):)?([\w.#:/-]+)=(.*)", word, re.DOTALL)
         if match is None:
             raise _InvalidStatement
-        pair = element.add("nvpair", cursor.line, {"name": match[2]})
-        pair.attributes |= {key: value for key, value in (("id", match[1]), ("value", match[3])) if value is not None}
+        element.add("nvpair", cursor.line, {"id": match[1] or "", "name": match[2], "value": match[3]})
 
 
 def _parse_clauses(cursor: _Cursor, element: Element) -> None:

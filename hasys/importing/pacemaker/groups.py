@@ -11,7 +11,7 @@ from hasys.importing.pacemaker.members import Member, Mode
 from hasys.importing.pacemaker.plan import PlannedGroup, reachable
 from hasys.importing.pacemaker.report import PacemakerImport, Target
 from hasys.importing.pacemaker.resources import merge_volume
-from hasys.importing.pacemaker.values import INFINITY, add_scores, format_seconds
+from hasys.importing.pacemaker.values import INFINITY, PROMOTED, add_scores, format_seconds
 from hasys.importing.result import to_dns_label
 from hasys.model.coded_messages import msg
 
@@ -184,7 +184,7 @@ class _GroupWriter:
             spec |= self._farm_settings()
         else:
             scores = {node: add_scores(item.placement.scores[node] for item in group.members) for node in group.nodes}
-            spec["nodes"] = self._ranked_nodes(scores)
+            spec["nodes"] = self._ranked_nodes(scores | self._first_primary(scores))
             failover |= self._failback(scores)
         if (seconds := self._stop_seconds() + _STOP_MARGIN_SECONDS) > _DEFAULT_STOP_SECONDS:
             failover["stopTimeout"] = format_seconds(min(3600, seconds))
@@ -214,6 +214,30 @@ class _GroupWriter:
         method = addresses[0].primitive.parameters.value("clusterip_hash")
         return {"farm": {"sticky": True}} if method == "sourceip" else {}
 
+    def _replicating_members(self) -> list[Member]:
+        """Return the promotable members, except DRBD, which knows by itself which replica is up to date."""
+        members = self._group.members
+        return [item for item in members if item.mode is Mode.PROMOTABLE and item.primitive.agent not in _DRBD_AGENTS]
+
+    def _first_primary(self, scores: dict[str, int]) -> dict[str, int]:
+        """Return a score that puts the current primary first, because the first start decides whose data is kept."""
+        for member in self._replicating_members():
+            promoted = self._result.status.nodes_of(member.primitive.id, PROMOTED) if self._result.status else []
+            if len(promoted) == 1 and promoted[0] in scores:
+                text = msg(
+                    "pacemaker_import.primary_first",
+                    "{node} has the highest priority because it is promoted; the first start keeps only its data",
+                    node=self._result.nodes[promoted[0]],
+                )
+                self._note(text, member.primitive.line)
+                return {promoted[0]: INFINITY + 1}
+            text = msg(
+                "pacemaker_import.primary_unknown",
+                "give the current primary the highest priority, because the first start keeps only that node's data",
+            )
+            self._note(text, member.primitive.line)
+        return {}
+
     def _ranked_nodes(self, scores: dict[str, int]) -> list[dict[str, Any]]:
         ranks = sorted(set(scores.values()))
         nodes = []
@@ -229,10 +253,7 @@ class _GroupWriter:
         members = self._group.members
         preference = max(scores.values()) - min(scores.values())
         stickiness = add_scores(member.stickiness for member in members)
-        if any(
-            member.translation.spec.get("promotable") and member.primitive.agent not in _DRBD_AGENTS
-            for member in members
-        ):
+        if self._replicating_members():
             self._note(
                 msg(
                     "pacemaker_import.no_failback",

@@ -15,7 +15,7 @@ _INTERNAL = frozenset(
      "transition-delay", "batch-limit", "pe-warn-series-max", "pe-input-series-max", "pe-error-series-max",
      "crmd-integration-timeout", "crmd-finalization-timeout", "shutdown-escalation", "stop-orphan-resources",
      "stop-orphan-actions", "remove-after-stop", "concurrent-fencing", "cluster-ipc-limit", "record-pending",
-     "load-threshold", "description", "interleave", "notify", "priority", "migration-threshold", "timeout",
+     "load-threshold", "description", "interleave", "migration-threshold", "timeout",
      "resource-stickiness", "default-resource-stickiness", "default-action-timeout", "target-role", "is-managed",
      "clone-max", "clone-node-max", "globally-unique"}
 )  # fmt: skip
@@ -24,7 +24,8 @@ _DEFAULTS = {
     "have-watchdog": "false", "start-failure-is-fatal": "true", "startup-fencing": "true", "enable-acl": "false",
     "placement-strategy": "default", "node-health-strategy": "none", "stonith-watchdog-timeout": "0",
     "allow-migrate": "false", "multiple-active": "stop_start", "ordered": "false", "maintenance": "false",
-    "standby": "false", "maintenance-mode": "false", "failure-timeout": "0",
+    "standby": "false", "maintenance-mode": "false", "failure-timeout": "0", "notify": "false",
+    "priority": "0",
 }  # fmt: skip
 """Pacemaker's default of each setting for which hasys behaves like that default."""
 

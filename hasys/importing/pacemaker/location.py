@@ -6,7 +6,7 @@ import ipaddress
 import operator
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from hasys.importing.pacemaker.elements import Element
@@ -29,6 +29,7 @@ from hasys.model.coded_messages import msg
 _COMPARISONS: dict[str, Callable[[Any, Any], bool]] = {
     "eq": operator.eq, "ne": operator.ne, "lt": operator.lt, "gt": operator.gt, "lte": operator.le, "gte": operator.ge,
 }  # fmt: skip
+_SENSOR_PARAMETERS = ("name", "multiplier", "dampen", "host_list", "interface", "device", "write_dir")
 _PING_ANY = 'for host; do ping -c 2 -W 1 -i 0.3 "$host" && exit 0; done; exit 1'
 _PING_ALL = 'for host; do ping -c 2 -W 1 -i 0.3 "$host" || exit 1; done'
 
@@ -62,7 +63,7 @@ def is_sensor(primitive: Resource) -> bool:
     return primitive.agent_class == "ocf" and primitive.type in ("ping", "pingd", "ethmonitor", "diskd")
 
 
-def read_sensor(primitive: Resource) -> Sensor:
+def read_sensor(primitive: Resource, report: PacemakerImport) -> Sensor:
     """Return the sensor for a ping, ethmonitor or diskd resource, or raise ``Unsupported``."""
     parameters = {name: setting.value for name, setting in parameters_of(primitive).items()}
     multiplier = parse_score(parameters.get("multiplier", "")) or 1
@@ -85,6 +86,9 @@ def read_sensor(primitive: Resource) -> Sensor:
         checks = [_ping_check(hosts, need) | timing for need in ("Any", "All")]
         sensor = Sensor(primitive, parameters.get("name", "pingd"), values, *checks)
     check_spec("Monitor", sensor.all_check)
+    for name, setting in parameters_of(primitive).items():
+        if name not in _SENSOR_PARAMETERS:
+            report.omit(setting.line, f"{primitive.id} {name}", no_equivalent())
     return sensor
 
 
@@ -116,6 +120,7 @@ class LocationEvaluator:
         placement = Placement()
         running: dict[str, list[int]] = {node.name: [] for node in self._config.nodes}
         promoted: dict[str, list[int]] = {node.name: [] for node in self._config.nodes}
+        exclusive: set[str] | None = None
         for location in (item for owner in primitive.lineage() for item in self._by_resource.get(owner, ())):
             if location.id.startswith(("cli-", "drbd-fence-by-handler")):
                 report.record_behavior_difference(
@@ -126,7 +131,7 @@ class LocationEvaluator:
                     ),
                     location.line,
                 )
-            rules: list[Element | None] = [*location.rules] or [None]
+            rules: list[Element | None] = [part for rule in location.rules for part in self._split(rule)] or [None]
             for rule in rules:
                 role = parse_role(rule.get("role")) or location.role if rule else location.role
                 if role in (PROMOTED, UNPROMOTED) and not is_promotable:
@@ -137,13 +142,33 @@ class LocationEvaluator:
                     continue
                 scores = self._rule_scores(location, rule, placement, report) if rule else self._plain(location, report)
                 for node, score in scores.items():
-                    (promoted if role == PROMOTED else running)[node].append(score)
+                    # Pacemaker counts the score of a group once, but the stickiness of each member.
+                    is_repeated = _is_later_member(primitive, location.resource) and score != -INFINITY
+                    (promoted if role == PROMOTED else running)[node].append(0 if is_repeated else score)
+                if location.is_exclusive:
+                    exclusive = {*(exclusive or ()), *scores}
         for node, found in running.items():
-            if (found or not self._is_opt_in) and add_scores(found) >= 0:
+            if (found or not self._is_opt_in) and add_scores(found) >= 0 and (exclusive is None or node in exclusive):
                 placement.scores[node] = max(0, add_scores([*found, *promoted[node]]))
                 if add_scores(promoted[node]) == -INFINITY:
                     placement.unpromotable.add(node)
         return placement
+
+    def report_unused(self, primitive: Resource, report: PacemakerImport) -> None:
+        """Report the location constraints of a sensor, whose monitor runs on every node of its group."""
+        for location in (item for owner in primitive.lineage() for item in self._by_resource.get(owner, ())):
+            if all(is_sensor(leaf) for leaf in location.resource.leaves()):
+                report.omit(location.line, location.id, no_equivalent())
+
+    def _split(self, rule: Element) -> list[Element]:
+        """Return a rule that bans a node if any of several sensors fails as one rule for each sensor."""
+        names = dict.fromkeys(child.get("attribute") for child in rule.children)
+        is_ban = rule.get("boolean-op").lower() == "or" and parse_score(rule.get("score")) == -INFINITY
+        if not is_ban or len(names) < 2 or not names.keys() <= self._sensors.keys():
+            return [rule]
+        return [
+            replace(rule, children=[item for item in rule.children if item.get("attribute") == name]) for name in names
+        ]
 
     def _plain(self, location: Location, report: PacemakerImport) -> dict[str, int]:
         scores = {
@@ -183,6 +208,12 @@ class LocationEvaluator:
         is_ban = (parse_score(rule.get("score")) or 0) < 0
         report.omit(rule.line, location.id, no_equivalent(), Severity.CONSTRAINT if is_ban else Severity.SETTING)
         return {}
+
+
+def _is_later_member(primitive: Resource, owner: Resource) -> bool:
+    """Return whether the primitive follows the first member of a group to its node."""
+    members = [leaf for leaf in owner.leaves() if not is_sensor(leaf) and leaf.agent_class != "stonith"]
+    return primitive in members[1:] and owner.meta.flag("collocated", True)
 
 
 def _monitor_for(sensor: Sensor, scores: tuple[int, ...]) -> dict[str, Any] | None:

@@ -6,9 +6,10 @@ import enum
 from dataclasses import dataclass
 
 from hasys.importing.pacemaker.location import LocationEvaluator, Placement
-from hasys.importing.pacemaker.model import Configuration, Resource
+from hasys.importing.pacemaker.model import Configuration, Node, Resource
 from hasys.importing.pacemaker.report import PacemakerImport, Severity, Unsupported
 from hasys.importing.pacemaker.resources import Translation, is_address, translate_primitive
+from hasys.importing.pacemaker.status import ClusterStatus
 from hasys.importing.pacemaker.values import STOPPED, UNPROMOTED, parse_boolean, parse_role, parse_score
 from hasys.model.coded_messages import msg
 
@@ -16,10 +17,13 @@ _NEED_PACEMAKER = frozenset(
     {"controld", "o2cb", "clvm", "clvmd", "lvmlockd", "cmirrord", "remote", "ClusterMon", "SysInfo", "HealthCPU",
      "HealthIOWait", "HealthSMART", "NodeUtilization", "attribute", "ifspeed", "ovsmonitor", "storage-mon",
      "azure-events", "azure-events-az", "corosync-qnetd", "booth-site", "rabbitmq-cluster", "SAPHanaTopology",
+     "SAPHana", "SAPHanaController", "SAPHanaFilesystem",
      "openstack-info", "lxd-info", "machine-info", "ganesha_grace", "ganesha_mon", "NovaEvacuate"}
 )  # fmt: skip
 """The OCF agents that are useless, or cannot work, without Corosync or the daemons of Pacemaker."""
 _CLUSTER_FILE_SYSTEMS = ("gfs2", "ocfs2")
+_SHAREABLE_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smbfs", "glusterfs", "ceph", "lustre", "tmpfs", "none", "overlay")
+"""The types that several nodes can mount at once without a lock manager."""
 
 
 class Mode(enum.Enum):
@@ -43,9 +47,9 @@ class Member:
 
 def check_is_active(config: Configuration, primitive: Resource) -> None:
     """Raise ``Unsupported`` if Pacemaker keeps a primitive stopped or leaves it alone. A manifest cannot say that."""
-    role = parse_role(config.meta_value(primitive, "target-role", "target_role"))
+    role = parse_role(config.meta_value(primitive, "target-role"))
     default = config.properties.flag("is-managed-default", True)
-    is_managed = parse_boolean(config.meta_value(primitive, "is-managed", "is_managed"), default)
+    is_managed = parse_boolean(config.meta_value(primitive, "is-managed"), default)
     in_maintenance = parse_boolean(config.meta_value(primitive, "maintenance"), False)
     causes = {
         f"target-role={role}": role == STOPPED or (role == UNPROMOTED and primitive.clone is not None),
@@ -63,7 +67,9 @@ def check_is_active(config: Configuration, primitive: Resource) -> None:
         raise Unsupported(reason, Severity.RESOURCE if is_running else Severity.STOPPED)
 
 
-def build_member(config: Configuration, primitive: Resource, locations: LocationEvaluator) -> Member:
+def build_member(
+    config: Configuration, primitive: Resource, locations: LocationEvaluator, result: PacemakerImport
+) -> Member:
     """Return the member for a primitive, or raise ``Unsupported``."""
     _check_agent(config, primitive)
     mode, report = _mode_of(config, primitive), PacemakerImport()
@@ -74,9 +80,10 @@ def build_member(config: Configuration, primitive: Resource, locations: Location
     if not set(placement.scores) - placement.unpromotable:
         raise Unsupported(msg("pacemaker_import.no_node", "the location constraints leave no node for it"))
     if primitive.clone and mode is not Mode.SINGLE:
-        _check_instances(config, primitive, primitive.clone, len(placement.scores))
+        _check_instances(config, primitive, primitive.clone, placement, result.status, report)
+        _check_shared_storage(primitive)
     default = config.properties.value("default-resource-stickiness")
-    stickiness = config.meta_value(primitive, "resource-stickiness", "resource_stickiness", default=default)
+    stickiness = config.meta_value(primitive, "resource-stickiness", default=default)
     return Member(primitive, mode, translation, placement, parse_score(stickiness) or 0, report)
 
 
@@ -114,7 +121,7 @@ def _mode_of(config: Configuration, primitive: Resource) -> Mode:
         return Mode.SINGLE
     if not (parse_boolean(config.meta_value(clone, "promotable"), False) or clone.tag == "master"):
         return Mode.SINGLE if _number(config, clone, "clone-max", default=2) == 1 else Mode.CLONED
-    promoted = _number(config, clone, "promoted-max", "master-max", "master_max", default=1)
+    promoted = _number(config, clone, "promoted-max", "master-max", default=1)
     config.meta(clone, "promoted-node-max", "master-node-max", "notify")
     if promoted != 1:
         raise Unsupported(
@@ -129,15 +136,52 @@ def _mode_of(config: Configuration, primitive: Resource) -> Mode:
     return Mode.PROMOTABLE
 
 
-def _check_instances(config: Configuration, primitive: Resource, clone: Resource, node_count: int) -> None:
-    """Raise ``Unsupported`` unless a clone has one identical instance on each node that may run it."""
-    count = _number(config, clone, "clone-max", "clone_max", default=node_count)
-    per_node = _number(config, clone, "clone-node-max", "clone_node_max", default=1)
+def _check_shared_storage(primitive: Resource) -> None:
+    """Refuse a cloned mount that may be on a local file system. The agent checks that only if it runs as a clone."""
+    file_system = setting.value if (setting := primitive.parameters.pairs.get("fstype")) else ""
+    if primitive.type == "Filesystem" and file_system not in _SHAREABLE_FILE_SYSTEMS:
+        raise Unsupported(
+            msg(
+                "pacemaker_import.cloned_mount",
+                "every node would mount it, which is safe only if fstype names a network file system",
+            )
+        )
+
+
+def _check_instances(
+    config: Configuration,
+    primitive: Resource,
+    clone: Resource,
+    placement: Placement,
+    status: ClusterStatus | None,
+    report: PacemakerImport,
+) -> None:
+    """Raise ``Unsupported`` unless a clone has one identical instance on each node that may run it.
+
+    If it has fewer instances than nodes, limit the placement to the nodes that have them, if those are known.
+    """
+    node_count = len(placement.scores)
+    count = _number(config, clone, "clone-max", default=node_count)
+    per_node = _number(config, clone, "clone-node-max", default=1)
     is_unique = parse_boolean(config.meta_value(clone, "globally-unique"), False)
     if any(is_address(leaf) for leaf in clone.leaves()):
         return  # Its instances are the shares of the clients, which a farm distributes by itself.
     if is_unique:
         raise Unsupported(msg("pacemaker_import.unique_clone", "hasys has no globally unique clones"))
+    active = [node.name for node in config.nodes if not _is_standby(node)]
+    for candidates in (
+        (status.nodes_of(primitive.id) if status else [], active) if 0 < count < node_count and per_node else ()
+    ):
+        scores = {node: score for node, score in placement.scores.items() if node in candidates}
+        if len(scores) == count and scores.keys() - placement.unpromotable:
+            placement.scores = scores
+            text = msg(
+                "pacemaker_import.clone_nodes",
+                "the clone has fewer instances than nodes, so it is limited to its current nodes ({names})",
+                names=", ".join(scores),
+            )
+            report.record_behavior_difference(text, clone.line)
+            return
     if count < node_count or per_node < 1:
         raise Unsupported(
             msg(
@@ -147,3 +191,7 @@ def _check_instances(config: Configuration, primitive: Resource, clone: Resource
                 nodes=node_count,
             )
         )
+
+
+def _is_standby(node: Node) -> bool:
+    return "standby" in node.attributes.pairs and parse_boolean(node.attributes.pairs["standby"].value, False)

@@ -106,6 +106,8 @@ class Location:
     node: str
     score: int
     rules: list[Element]
+    is_exclusive: bool = False
+    """Whether the resource may run only on the nodes of such constraints."""
 
 
 @dataclass(eq=False)

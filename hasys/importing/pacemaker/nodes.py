@@ -44,7 +44,11 @@ def resolve_nodes(
         )
     if not given and not is_declared and len(nodes) < 2:
         raise Refused(
-            msg("pacemaker_import.nodes_needed", "the file does not list the nodes; name each one with --node")
+            msg(
+                "pacemaker_import.nodes_needed",
+                "the file does not list the nodes; name each one with --node (it mentions [{names}])",
+                names=", ".join(names.values()),
+            )
         )
     if not given and not is_declared:
         result.record_behavior_difference(

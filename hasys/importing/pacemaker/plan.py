@@ -13,7 +13,7 @@ from typing import NamedTuple, TypeVar
 
 from hasys.importing.pacemaker.members import Member, Mode
 from hasys.importing.pacemaker.model import Configuration, Relation, Resource
-from hasys.importing.pacemaker.reader import no_equivalent, unsupported_constraint
+from hasys.importing.pacemaker.reader import no_effect, no_equivalent, unsupported_constraint
 from hasys.importing.pacemaker.report import PacemakerImport, Severity, Unsupported
 from hasys.importing.pacemaker.values import INFINITY, PROMOTED, STOPPED, UNPROMOTED, parse_boolean
 from hasys.model.coded_messages import msg
@@ -107,8 +107,7 @@ def _links(config: Configuration, known: set[Resource], result: PacemakerImport)
             pair for pair in itertools.product(dependents, primaries) if {*pair} <= known and pair[0] is not pair[1]
         ]
         if not pairs or (relation.score == 0 and not relation.is_order):
-            reason = msg("pacemaker_import.no_effect", "has no effect on the imported resources")
-            result.omit(relation.line, relation.id, reason, Severity.HARMLESS)
+            result.omit(relation.line, relation.id, no_effect(), Severity.HARMLESS)
         elif relation.is_symmetrical and {relation.dependent_state, relation.primary_state} <= {*_STOPPING}:
             # "Stop A, then B" is the same constraint as "start B, then A".
             inverse = replace(
@@ -264,6 +263,12 @@ class _Attempt:
                 needs.append(other)
             if len(needs) > MAX_RELATED_GROUPS:
                 self._give_up(link)
+            if other.is_farm:
+                text = msg(
+                    "pacemaker_import.needs_farm",
+                    "a group waits for one instance of a farm, not for all of them or for the local one",
+                )
+                self._note(relation.line, text)
             self._note(
                 relation.line,
                 msg(

@@ -29,6 +29,11 @@ MAX_RELATIONS = 50_000
 _RESOURCE_TAGS = ("primitive", "group", "clone", "master", "bundle", "undefined")
 _CHILD_TAGS = {"group": ("primitive", "undefined"), "clone": ("primitive", "group", "undefined")}
 _CHILD_TAGS["master"] = _CHILD_TAGS["clone"]
+_META_OF_PRIMITIVE = (
+    "target-role|is-managed|resource-stickiness|migration-threshold|failure-timeout|allow-migrate|multiple-active|"
+    "globally-unique|(clone|master|promoted)(-node)?-max"
+)
+_META_OF_CONTAINER = f"{_META_OF_PRIMITIVE}|notify|ordered|collocated|interleave|priority|promotable"
 _SET_TAGS = ("instance_attributes", "meta_attributes", "operations")
 _SECTIONS = ("crm_config", "rsc_defaults", "op_defaults", "nodes", "resources", "constraints", "tags", "unreadable",
              "fencing-topology")  # fmt: skip
@@ -49,6 +54,10 @@ def read_configuration(root: Element, result: PacemakerImport) -> Configuration:
 
 def no_equivalent() -> str:
     return msg("pacemaker_import.no_equivalent", "has no equivalent in hasys")
+
+
+def no_effect() -> str:
+    return msg("pacemaker_import.no_effect", "has no effect on the imported resources")
 
 
 def matches_pattern(pattern: str, name: str) -> bool | None:
@@ -93,6 +102,9 @@ class _Reader:
         for element in self._root.children:
             if element.tag == "unreadable":
                 self._read_unreadable(element)
+            elif element.tag == "continuation":
+                text = msg("pacemaker_import.joined", "is read as part of the previous line, which lacks a backslash")
+                self._result.record_behavior_difference(text, element.line)
             elif element.tag in ("alerts", "acls"):
                 for child in element.children:
                     self._report_unknown(child)
@@ -182,6 +194,7 @@ class _Reader:
         resource.provider = definition.get("provider") if resource.agent_class == "ocf" else ""
         resource.parameters = self._settings(children, "instance_attributes")
         resource.meta = self._settings(children, "meta_attributes")
+        _move_meta_attributes(resource)
         for operations in (child for child in children if child.tag == "operations"):
             self._read_operations(operations, resource)
         members = _CHILD_TAGS.get(element.tag, ())
@@ -286,12 +299,19 @@ class _Reader:
         if None in rules or not (rules or element.get("node")):
             self._refuse_constraint(element, subjects)
             return
+        if not subjects:
+            self._result.omit(element.line, element.get("id"), no_effect(), Severity.HARMLESS)
+        if (discovery := element.get("resource-discovery", "always")) != "always":
+            text = msg(
+                "pacemaker_import.discovery", "resource-discovery does not apply; hasys probes the nodes of a group"
+            )
+            self._result.record_behavior_difference(text, element.line)
         roles = {item: entry.get("role") for entry in element.find_all("resource_set") for item in self._members(entry)}
         for resource in subjects:
             role = parse_role(roles.get(resource) or element.get("role"))
             self._config.locations.append(
                 Location(element.get("id"), element.line, resource, role, element.get("node"), score,
-                         [rule for rule in rules if rule is not None])
+                         [rule for rule in rules if rule is not None], discovery == "exclusive")
             )  # fmt: skip
 
     def _colocations(self, element: Element, score: int) -> Iterator[Relation]:
@@ -354,6 +374,13 @@ class _Reader:
             firsts = members[-1:] if _is_sequential(item) else members
             thens = others[:1] if _is_sequential(other) else others
             yield from relate(firsts, item.get("action"), thens, other.get("action"), element)
+
+
+def _move_meta_attributes(resource: Resource) -> None:
+    """Move the meta attributes out of the parameters, where Pacemaker 1 also accepted them."""
+    pattern = _META_OF_PRIMITIVE if resource.tag == "primitive" else _META_OF_CONTAINER
+    for name in [name for name in resource.parameters.pairs if re.fullmatch(pattern, name.replace("_", "-"))]:
+        resource.meta.pairs.setdefault(name.replace("_", "-"), resource.parameters.pairs.pop(name))
 
 
 def unsupported_constraint(name: str, line: int) -> str:

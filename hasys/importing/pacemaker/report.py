@@ -76,6 +76,10 @@ class PacemakerImport(ImportResult):
         """The omissions that drop a resource, a fence device or a mandatory constraint."""
         return [item for item in self.omissions if item.severity not in (Severity.HARMLESS, Severity.SETTING)]
 
+    @property
+    def has_groups(self) -> bool:
+        return any(item["kind"] == "Group" for item in self.objects)
+
     def omit(self, line: int, subject: str, reason: str, severity: Severity = Severity.SETTING) -> None:
         self.omissions.append(Omission(line, subject, reason, severity))
 

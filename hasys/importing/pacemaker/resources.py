@@ -175,6 +175,8 @@ class _Translator:
             if name not in known and setting.value.lower() not in ("", "false", "no", "0")
         ]
         text = next((self._parameters[name].value for name in ("ip", "ipv6addr") if name in self._parameters), "")
+        if self._in_farm and "nic" in self._parameters and self._parameters["nic"].value.partition(":")[0] == "lo":
+            special.append("nic")
         if re.fullmatch(r"[A-Za-z][\w.-]*", text):
             special.append("ip")
         if special and self._in_farm:
