@@ -49,6 +49,7 @@ EXAMPLES: dict[str, list[str]] = {
     "import keepalived": [
         "hasys import keepalived /etc/keepalived/keepalived.conf --node n1 --node n2 > imported.yaml"
     ],
+    "import pacemaker": ["hasys import pacemaker /var/lib/pacemaker/cib/cib.xml > imported.yaml"],
     "import patroni": [
         "hasys import patroni patroni.yml --dynamic dynamic.yml --node n1 --node n2 --leader n1 > db.yaml"
     ],

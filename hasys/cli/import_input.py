@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from hasys.cli.manifest_sources import read_manifest_files
-from hasys.importing import detection, sources
+from hasys.importing import detection, pacemaker, sources
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
@@ -49,7 +49,7 @@ def _read(argument: str) -> ImportInput:
             return ImportInput(argument, files=sources.read_archive(path))
     except OSError as error:
         raise Refused(f"{argument}: {error.strerror}") from None
-    [(name, text)] = read_manifest_files([argument])
+    [(name, text)] = read_manifest_files([argument], limit=pacemaker.MAX_INPUT_BYTES)
     return ImportInput(name, text)
 
 

@@ -13,6 +13,7 @@ from hasys.api.schema import string_formats
 from hasys.api.schema.manifest import load
 from hasys.api.schema.offline_validation import check_offline
 from hasys.cli.cluster_context_selection import CommandFunction
+from hasys.cli.commands import import_pacemaker
 from hasys.cli.import_input import DetectingGroup, ImportInput, read_input, read_own_input
 from hasys.cli.output_translation import translate, warn
 from hasys.importing import hasys_v5, keepalived, patroni, safekit, sources
@@ -285,3 +286,6 @@ def _print_manifest(result: ImportResult, source: str) -> None:
             msg("cli_import.needs_correction", "correct before applying: {fault}", fault=manifests.format_fault(fault))
         )
     click.echo(manifest, nl=False)
+
+
+import_.add_command(import_pacemaker.create_command(_print_manifest))
