@@ -89,6 +89,23 @@ class KeepalivedLab:
         self.probes = [self.lab.probe(address) for address in PREFERRED]
         self.holders = self.wait_holders()
 
+    def reconfigure(self, template: str) -> None:
+        """Restart keepalived with another configuration, in which n1 has the higher ``{priority}``."""
+        for machine, peer in zip(self.machines, reversed(self.machines), strict=True):
+            priority = 150 if machine.name == "n1" else 100
+            text = template.format(
+                vip=VIP,
+                vip6=VIP6,
+                priority=priority,
+                opposite=250 - priority,
+                own=machine.address(),
+                peer=peer.address(),
+            )
+            machine.run("sh", "-ec", f"systemctl stop keepalived; cat >{CONFIG_PATH}", feed=text)
+        for machine in self.machines:
+            machine.run("systemctl", "start", "keepalived")
+        self.holders = self.wait_holders({VIP: "n1"})
+
     def wait_holders(self, expected: dict[str, str] | None = None) -> dict[str, str]:
         """Wait until one node answers for each address, or the ``expected`` one, and return these nodes."""
         found: dict[str, str] = {}
