@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 import anyio
 
-from hasys.api.schema.adoption_records import adoption_phase, was_adopted_with
+from hasys.api.schema.adoption_records import must_filter_addresses, was_adopted_with
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.config import NodeConfig
 from hasys.config.replacement_request import Replacement
@@ -75,10 +75,8 @@ class AddressRegistrar:
 
     def _candidate_specs(self) -> Iterator[pb.VirtualIPSpec]:
         for name, group in self._cache.groups.items():
-            if all(candidate.name != self._node for candidate in group.spec.nodes):
+            if all(candidate.name != self._node for candidate in group.spec.nodes) or not must_filter_addresses(group):
                 continue
-            if (phase := adoption_phase(group)) is not None and not phase.is_managed:
-                continue  # Another manager may serve the address here. The holder's fence plan filters it there.
             for resource in self._cache.resources(name).values():
                 if not isinstance(resource, pb.VirtualIP) or self.find_local_address_conflict(resource):
                     continue

@@ -14,7 +14,7 @@ from dataclasses import replace
 import anyio
 from anyio.abc import TaskGroup
 
-from hasys.api.schema.adoption_records import adoption_phase, progress_of
+from hasys.api.schema.adoption_records import adoption_phase, must_filter_addresses, progress_of
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.post_lease_stop_time import max_unmount_timeout
 from hasys.guard.fence_plan_entries import AnyAddress
@@ -277,7 +277,7 @@ class GroupReconciler:
         record = context.cache.groups[self.name].status.adoption
         if phase is AdoptionPhase.TAKING_OVER and record.holders.get(self.name) != context.node:
             context.replicas.reconcile_standby(self.name)
-            self.handover_outcomes = {phase: ""}
+            await self._complete_takeover_once_filtered()
         elif phase is AdoptionPhase.TAKING_OVER and desired.role is DesiredRole.HOLD:
             return await self._take_over_in_place(desired)
         elif phase.is_handed_back and progress_of(record).next_step(context.node) is AdoptionPhase.DETACHING:
@@ -302,8 +302,17 @@ class GroupReconciler:
             return PERMIT_RETRY_SECONDS
         delay = await self._reconcile_assigned(desired)
         if self._has_fully_started_in_epoch():
-            self.handover_outcomes = {AdoptionPhase.TAKING_OVER: ""}
+            await self._complete_takeover_once_filtered()
         return delay
+
+    async def _complete_takeover_once_filtered(self) -> None:
+        """Confirm the takeover only with the addresses filtered, because hasys may fail over once all nodes have.
+
+        A node that is cut off from then on may still run the other manager, which can add an address at any time.
+        """
+        if must_filter_addresses(self._context.cache.groups[self.name]):
+            await self._context.registrar.ensure_registered()
+            self.handover_outcomes = {AdoptionPhase.TAKING_OVER: ""}
 
     def _find_takeover_error(self) -> str:
         if self._epoch <= self._context.guard.released_epoch(self.name):

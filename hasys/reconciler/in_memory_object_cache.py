@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.api.schema import kinds
-from hasys.api.schema.adoption_records import adoption_phase, is_passive_on
+from hasys.api.schema.adoption_records import adoption_phase, is_passive_on, must_filter_addresses
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.max_supported_cluster_level import highest_common_level
@@ -108,8 +108,8 @@ class ObjectCache:
             return {ref.group}
         if obj.WhichOneof("kind") == "group":
             self._track_spec_change(self.groups.get(ref.name), obj.group)
-            if obj.group.status.adoption != self.groups.get(ref.name, obj.group).status.adoption:
-                self.spec_version += 1  # The phase decides which resources and addresses count.
+            if (old_group := self.groups.get(ref.name)) is not None and obj.group.status.HasField("adoption"):
+                self.spec_version += self._adoption_effects(old_group) != self._adoption_effects(obj.group)
             self.groups[ref.name] = obj.group
             return {ref.name}
         if obj.WhichOneof("kind") == "node":
@@ -122,6 +122,10 @@ class ObjectCache:
             self.cluster_generation = obj.cluster.status.history
             self.policy = policy_record_of(obj.cluster)
         return set()
+
+    def _adoption_effects(self, group: pb.Group) -> tuple[bool, bool]:
+        """Return the parts of a group's status that count as changes of its spec."""
+        return is_passive_on(group, self._node), must_filter_addresses(group)
 
     def _track_spec_change(self, old: pb.Group | pb.Node | Resource | None, new: pb.Group | pb.Node | Resource) -> None:
         if old is None or type(old) is not type(new) or old.metadata.generation != new.metadata.generation:

@@ -7,6 +7,7 @@ notify scripts each time. It is therefore killed instead of stopped, and a rever
 
 from __future__ import annotations
 
+from hasys.adoption import units
 from hasys.adoption.keepalived import daemon, planning
 from hasys.adoption.keepalived.installation import Installation, local_addresses
 from hasys.adoption.product import AdoptionPlan, Inspection, Product, Step
@@ -28,6 +29,8 @@ class Keepalived(Product):
         return planning.describe_node(config, unit)
 
     def pause(self, step: Step) -> None:
+        # A node that reboots during the takeover could start keepalived before the address filter.
+        units.block(step.settings["unit"], "keepalived")
         present = local_addresses()
         for group, holder in step.holders.items():
             for address in _addresses_of(step, [group]):
@@ -52,7 +55,7 @@ class Keepalived(Product):
             daemon.start_for_handover(step.settings["unit"], installation, held)
 
     def resume(self, step: Step) -> None:
-        daemon.resume(step.settings["unit"], _installation(step))
+        daemon.resume(step.settings["unit"], _installation(step), _addresses_of(step, step.held_groups))
 
 
 def _installation(step: Step) -> Installation:

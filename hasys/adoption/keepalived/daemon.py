@@ -97,8 +97,12 @@ def discard_handover(unit: str, installation: Installation) -> None:
         rtnetlink.delete_addresses([a for a in rtnetlink.addresses() if handover_config.is_placeholder(a.address)])
 
 
-def resume(unit: str, installation: Installation) -> None:
-    """Make keepalived run with the user's configuration."""
+def resume(unit: str, installation: Installation, held: Collection[str]) -> None:
+    """Make keepalived run with the user's configuration. ``held`` are the addresses that this node had."""
+    if _runtime_drop_in(unit).exists() and not local_addresses() >= set(held):
+        # The guard has fenced them since. As MASTER, keepalived would add them although another node may have them.
+        kill(unit)
+        discard_handover(unit, installation)
     if _runtime_drop_in(unit).exists() and (main := int(units.show(unit, "MainPID").get("MainPID", "0"))):
         _write(installation.handover_config, handover_config.render_redirect(installation.config), 0o600)
         with suppress(ProcessLookupError):

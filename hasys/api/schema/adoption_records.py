@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from hasys.model.adoption import AdoptionPhase, AdoptionProgress
-from hasys.model.placement_records import NodeState
+from hasys.model.placement_records import NodeState, Phase
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -49,6 +49,18 @@ def is_passive_on(group: pb.Group, node: str) -> bool:
     if phase is None or not phase.is_handed_back:
         return phase is AdoptionPhase.PAUSING
     return progress_of(group.status.adoption).next_step(node) in (None, AdoptionPhase.RESUMING)
+
+
+def must_filter_addresses(group: pb.Group) -> bool:
+    """Return whether every node of the group must block its addresses without a lease.
+
+    In a takeover that begins once the holder runs the group under its lease. Before, the other manager may be serving
+    an address on any node.
+    """
+    phase = adoption_phase(group)
+    if phase is AdoptionPhase.TAKING_OVER:
+        return group.status.phase in (Phase.RUNNING, Phase.DEGRADED)
+    return phase is None or phase.is_managed
 
 
 def was_adopted_with(group: pb.Group | None, metadata: pb.Metadata) -> bool:

@@ -72,6 +72,12 @@ def phases(cluster: Cluster) -> set[str]:
 
 
 def wait_final_phase(cluster: Cluster) -> str:
-    """Wait until the adoption is ``Adopted`` or ``Reverted``, and return which."""
-    until(lambda: phases(cluster) in ({"Adopted"}, {"Reverted"}), TIMEOUT_SECONDS, "the handover to end")
-    return phases(cluster).pop()
+    """Wait until the adoption is ``Adopted`` or ``Reverted``, and return which. Without groups it is the latter."""
+    until(lambda: phases(cluster) in ({"Adopted"}, {"Reverted"}, set()), TIMEOUT_SECONDS, "the handover to end")
+    return "Adopted" if phases(cluster) == {"Adopted"} else "Reverted"
+
+
+def hand_back(cluster: Cluster, node: str, product: str) -> None:
+    """Run the reversal, unless an interrupted one has already deleted the groups."""
+    if phases(cluster):
+        adopt(cluster, node, product, "--revert")
