@@ -16,6 +16,8 @@ from hasys.model.errors import Refused
 
 _PREFIX = re.compile(r"\s*(?:crm\([^)]*\)\w*#|(?:sudo\s+)?crm\s+(?:-\w+\s+)*conf\w*(?=\s|$)|configure(?=\s|$))")
 """Matches the prompt or the command that precedes a statement in a transcript or a script."""
+_COLOR = re.compile(r"\x1b(?:\[[0-9;]*m|\(B)|\x0f")
+"""Matches the escape sequences with which ``crm configure show`` colors its output on a terminal."""
 _WORD = re.compile(r"""(?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.)*+"|'[^']*+')++|\S""", re.DOTALL)
 _QUOTED = re.compile(r"""\\(.)|"((?:[^"\\]|\\.)*+)"|'([^']*+)'""", re.DOTALL)
 _SESSION_COMMANDS = frozenset({"commit", "verify", "show", "end", "up", "cd", "quit", "exit", "bye", "erase"})
@@ -65,7 +67,7 @@ def parse_crm(text: str) -> Element:
 def has_statement(text: str) -> bool:
     """Return whether a line of the text begins like the definition of a resource, a constraint or a property."""
     pattern = re.compile(r"primitive\s+\S+\s+\S|(?:colocation|order)\s+\S+\s+\S+:\s|(?:property|rsc_defaults)\s.*[=\\]")
-    return any(pattern.match(_strip_prefix(line[:500]).strip()) for line in text.split("\n"))
+    return any(pattern.match(_strip_prefix(line[:500]).strip()) for line in _COLOR.sub("", text).split("\n"))
 
 
 def _strip_prefix(line: str) -> str:
@@ -79,7 +81,7 @@ def _split_statements(text: str, configuration: Element) -> Iterator[tuple[list[
     """
     statements: list[list[tuple[int, str]]] = []
     is_continued = False
-    for number, line in enumerate(re.split(r"\r\n?|\n", text.lstrip("\ufeff")), 1):
+    for number, line in enumerate(re.split(r"\r\n?|\n", _COLOR.sub("", text.lstrip("\ufeff"))), 1):
         line = line.rstrip() if is_continued else _strip_prefix(line).rstrip()
         first = next(iter(line.split(maxsplit=1)), "")
         if not first or (first.startswith("#") and not (is_continued and re.match(r"#(uname|id|kind)\b", first))):

@@ -11,6 +11,8 @@ from hasys.importing.result import to_dns_label
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
+MAX_NODES = 100
+
 
 def resolve_nodes(
     config: Configuration, given: Sequence[str], renamed: Mapping[str, str], result: PacemakerImport
@@ -21,6 +23,8 @@ def resolve_nodes(
     """
     is_declared = bool(config.nodes)
     nodes = config.nodes or [Node(name, name, line, Settings()) for name, line in _mentioned_nodes(config).items()]
+    if max(len(nodes), len(given)) > MAX_NODES:
+        raise Refused(msg("pacemaker_import.too_many_nodes", "a group can have at most {limit} nodes", limit=MAX_NODES))
     names = {node.name: renamed.get(node.name) or _default_name(node.name, given) for node in nodes}
     if unknown := [name for name in renamed if name not in names and is_declared]:
         raise Refused(

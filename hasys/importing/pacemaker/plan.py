@@ -101,7 +101,7 @@ def _links(config: Configuration, known: set[Resource], result: PacemakerImport)
         ]
         for primary, dependent in itertools.pairwise(leaf for leaf in group.leaves() if leaf in known):
             yield from (Link(dependent, primary, relation) for relation in implied)
-    for relation in config.relations:
+    for relation in _bypass_unknown(config.relations, known):
         dependents, primaries = relation.dependent.leaves(), relation.primary.leaves()
         pairs = [
             pair for pair in itertools.product(dependents, primaries) if {*pair} <= known and pair[0] is not pair[1]
@@ -120,6 +120,30 @@ def _links(config: Configuration, known: set[Resource], result: PacemakerImport)
             yield from (Link(primary, dependent, inverse) for dependent, primary in pairs)
         else:
             yield from (Link(dependent, primary, relation) for dependent, primary in pairs)
+
+
+def _bypass_unknown(relations: list[Relation], known: set[Resource]) -> Iterator[Relation]:
+    """Yield the relations, and those that follow from a mandatory chain through sensors and fence devices."""
+    yield from relations
+    for is_order in (True, False):
+        chain = [
+            item
+            for item in relations
+            if item.score == INFINITY and (_is_start_order(item) if is_order else not item.is_order)
+        ]
+        # A clone runs on every node, so two resources that are colocated with it need not share one.
+        hidden = [
+            item
+            for item in chain
+            if known.isdisjoint(item.dependent.leaves()) and (is_order or item.dependent.clone is None)
+        ]
+        edges: dict[Resource, list[Resource]] = {}
+        for item in hidden:
+            edges.setdefault(item.dependent, []).append(item.primary)
+        for relation in (item for item in chain if item.primary in edges and item not in hidden):
+            passed = {relation.primary, *reachable(edges, relation.primary)}
+            for item in (item for item in hidden if item.dependent in passed):
+                yield replace(relation, primary=item.primary, primary_state=item.primary_state)
 
 
 def _is_start_order(relation: Relation) -> bool:

@@ -11,8 +11,8 @@ from hasys.importing.pacemaker.values import PROMOTED, STARTED, STOPPED
 FAILED, PENDING = "Failed", "Pending"
 
 _RESULTS = {"start": STARTED, "migrate_from": STARTED, "demote": STARTED, "promote": PROMOTED, "stop": STOPPED,
-            "migrate_to": STOPPED}  # fmt: skip
-"""The state after each action that succeeded."""
+            "migrate_to": PENDING}  # fmt: skip
+"""The state after each action that succeeded. A live migration ends only with a stop on the old node."""
 _MONITOR_RESULTS = {0: STARTED, 190: STARTED, 8: PROMOTED, 191: PROMOTED}
 _PROBE_STOPPED = (5, 7)
 """The exit statuses of a probe that mean that nothing runs: not installed, and not running."""

@@ -88,6 +88,17 @@ def test_refusal_follows_the_direction_of_resource_sets() -> None:
     broken = "primitive b upstart:x\n"
     assert omitted(crm(broken + "colocation x inf: a b c", "a c")).keys() == {"b", "c"}
     assert omitted(crm(broken + "colocation x inf: ( a ) ( b ) ( c )", "a c")).keys() == {"b", "a"}
+    listed = "colocation x inf: ( a b c sequential=true ordering=listed )"
+    assert omitted(crm(broken + listed, "a c")).keys() == {"b", "a"}
+
+
+def test_order_through_a_ping_clone_is_kept() -> None:
+    assert specs(crm(f"{PING}order o inf: a pc b", "a b"))["Group/b"]["needs"] == ["a"]
+
+
+def test_brackets_may_be_escaped_for_the_shell() -> None:
+    result = crm(r"crm configure colocation x INFINITY: \( a b \) c", "a b c")
+    assert groups(result) == {"c": {"a", "b", "c"}}
 
 
 @pytest.mark.parametrize(

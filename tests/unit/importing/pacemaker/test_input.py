@@ -60,9 +60,10 @@ def test_every_form_of_the_crm_syntax_is_read() -> None:
         SHOP_CRM.replace(" \\\n", "\n"),
         SHOP_CRM.replace("\nprimitive", "\nsudo crm configure primitive"),
         SHOP_CRM.replace("\ngroup", "\ncrm(live/n1)configure# group") + "commit\n",
+        SHOP_CRM.replace("primitive", "\x1b[33mprimitive\x1b(B\x1b[m"),
         SHOP_CRM.replace("location home front 50: n2", 'xml <rsc_location id="h" rsc="front" node="n2" score="50"/>'),
     ],
-    ids=["windows", "space-after-backslash", "no-backslash", "script", "transcript", "xml"],
+    ids=["windows", "space-after-backslash", "no-backslash", "script", "transcript", "colors", "xml"],
 )
 def test_copied_crm_text_gives_the_same_objects(text: str) -> None:
     result = pacemaker.translate(text)
@@ -116,6 +117,7 @@ def test_node_names_are_mapped() -> None:
         (["start 3 0", "monitor 4 0 5000 100", "monitor 4 7 5000 200"], "Failed"),
         (["start 3 0", "monitor 4 0 5000 300", "monitor 4 7 5000 200"], "Started"),
         (["stop 5 1"], "Failed"),
+        (["start 3 0", "migrate_to 6 0"], "Pending"),
         (["start -1 193 0 0 -1"], "Pending"),
     ],
 )
