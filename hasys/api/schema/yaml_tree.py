@@ -113,7 +113,7 @@ def parse(text: str) -> Iterator[YamlValue]:
         line = mark.line if mark else 0
         raise YamlSyntaxError(
             line + 1,
-            msg("yaml.invalid", "invalid YAML: {output}{hint}", output=problem, hint=_stray_character_hint(text, line)),
+            msg("yaml.invalid", "invalid YAML: {output}{hint}", output=problem, hint=stray_character_hint(text, line)),
         ) from None
     except UnicodeError:
         raise YamlSyntaxError(
@@ -121,7 +121,7 @@ def parse(text: str) -> Iterator[YamlValue]:
         ) from None
 
 
-def _stray_character_hint(text: str, line: int) -> str:
+def stray_character_hint(text: str, line: int) -> str:
     """Return a hint about a Markdown fence or an invisible character in the faulty or preceding line, or ""."""
     nearby_lines = text.split("\n", line + 1)[max(0, line - 1) : line + 1]
     if nearby_lines and nearby_lines[-1].startswith("```"):

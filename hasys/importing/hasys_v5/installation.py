@@ -105,7 +105,7 @@ class _Installation:
         scripts = {
             path: _Script(path, text, parse_commands(text, self._variables))
             for path, text in self._files.items()
-            if text and (_SHELL.match(text) or path.endswith(".sh")) and not self._exclusion_reason(path)
+            if text and (_SHELL.match(text) or path.lower().endswith(".sh")) and not self._exclusion_reason(path)
         }
         if len(scripts) > _MAX_SCRIPTS:
             raise Refused(

@@ -26,6 +26,9 @@ _DEBIAN_CONFIG_DIR = re.compile(r"/etc/postgresql/(\d+(?:\.\d)?/[^/]+)")
 _VERSION_IN_PATH = re.compile(r"/(?:postgresql/|pgsql[-/])(\d{1,2})(?:\.\d)?(?:/|$)")
 _SECRET_ARGUMENT = re.compile(r"pass|pwd|secret|token|key|credential|auth|://[^/\s]*@", re.IGNORECASE)
 _MAX_STOP_SECONDS = 3600
+_INTEGER = re.compile(r"-?[0-9]{1,9}")
+_TLS_FIELDS = {"certfile": "certificateFile", "keyfile": "keyFile", "cafile": "clientCaFile"}
+_Tags = Mapping[str, Mapping[str, str]]
 
 
 def translate(
@@ -53,7 +56,9 @@ def translate(
     scope = local.text("scope")
     group = group or (to_dns_label(scope, "db") if "$" not in scope else "db")
     local.pop("scope")
-    group_spec = {"nodes": _translate_nodes(result, local, nodes, tags), **_translate_stop_timeout(result, shared)}
+    all_tags = _read_tags(result, local, nodes, tags)
+    group_nodes = _translate_nodes(result, nodes, all_tags, is_synchronous=_is_synchronous(shared))
+    group_spec = {"nodes": group_nodes, **_translate_stop_timeout(result, shared)}
     result.add_object("Group", group, group_spec)
     spec: dict[str, Any] = {"cluster": _translate_directories(result, local, data_dir)}
     if leader:
@@ -66,6 +71,8 @@ def translate(
             )
         )
     spec |= _translate_replication(result, local, shared)
+    if checks := _translate_rest_api(result, local, all_tags, knows_all_members=tags is not None):
+        spec["patroniChecks"] = checks
     scripts = _Scripts(result, local, shared, group)
     if pre_promote := scripts.add_pre_promote():
         spec["after"] = [pre_promote]
@@ -177,11 +184,11 @@ def _translate_directories(result: ImportResult, local: Settings, data_dir: str)
     return directory
 
 
-def _translate_nodes(
-    result: ImportResult, local: Settings, arguments: Sequence[str], tags: Mapping[str, Mapping[str, object]] | None
-) -> list[dict[str, Any]]:
-    nodes = parse_nodes(arguments)
-    names = [node["name"] for node in nodes]
+def _read_tags(
+    result: ImportResult, local: Settings, arguments: Sequence[str], others: Mapping[str, Mapping[str, object]] | None
+) -> _Tags:
+    """Return the tags of each node: those in the file for its own node, and the given ones for the others."""
+    names = [argument.partition("=")[0] for argument in arguments]
     name = to_dns_label(local.text("name"), "")
     if name in names:
         local.pop("name")
@@ -189,27 +196,15 @@ def _translate_nodes(
         name = names[0]
         reason = msg("import_patroni.member_name", "this member is taken to be the node {node}", node=name)
         report(result, local, ("name",), reason)
-    all_tags = {node: {key: str(value) for key, value in entry.items()} for node, entry in (tags or {}).items()}
-    own = all_tags.setdefault(name, {})
-    if setting := local.pop("tags", "nofailover"):
-        own["nofailover"] = setting.value or ""
-    if re.fullmatch(r"-?\d{1,9}", local.text("tags", "failover_priority")):
-        own["failover_priority"] = local.text("tags", "failover_priority")
-        local.pop("tags", "failover_priority")
-    for key in ("noloadbalance", "clonefrom", "nosync", "nostream"):
+    tags = {node: {key: str(value) for key, value in (others or {}).get(node, {}).items()} for node in names}
+    for key in ("nofailover", "nosync", "noloadbalance", "failover_priority"):
+        is_valid = key != "failover_priority" or _INTEGER.fullmatch(local.text("tags", key))
+        if is_valid and (setting := local.pop("tags", key)):
+            tags[name][key] = setting.value or ""
+    for key in ("clonefrom", "nostream"):
         if local.text("tags", key).lower() in _FALSE:
             local.pop("tags", key)
-    has_priorities = any("failover_priority" in entry for entry in all_tags.values())
-    for node, argument in zip(nodes, arguments, strict=True):
-        entry = all_tags.get(node["name"], {})
-        priority = entry.get("failover_priority", "")
-        number = int(priority) if re.fullmatch(r"-?\d{1,9}", priority) else 1
-        # As in Patroni, nofailover overrides a contradicting priority.
-        if entry["nofailover"].lower() not in _FALSE if "nofailover" in entry else number <= 0:
-            node["takeover"], number = "Manual", 0
-        if "=" not in argument and (has_priorities or "takeover" in node):
-            node["priority"] = max(0, min(number, 1000))
-    if tags is None and len(nodes) > 1:
+    if others is None and len(names) > 1:
         result.record_behavior_difference(
             msg(
                 "import_patroni.other_tags",
@@ -217,7 +212,74 @@ def _translate_nodes(
                 node=name,
             )
         )
+    return tags
+
+
+def _has_tag(tags: Mapping[str, str], name: str) -> bool:
+    return tags.get(name, "").lower() not in _FALSE
+
+
+def _translate_nodes(
+    result: ImportResult, arguments: Sequence[str], tags: _Tags, *, is_synchronous: bool
+) -> list[dict[str, Any]]:
+    nodes = parse_nodes(arguments)
+    has_priorities = any("failover_priority" in entry for entry in tags.values())
+    for node, argument in zip(nodes, arguments, strict=True):
+        entry = tags[node["name"]]
+        priority = int(text) if _INTEGER.fullmatch(text := entry.get("failover_priority", "")) else 1
+        # As in Patroni, nofailover overrides a contradicting priority.
+        is_excluded = _has_tag(entry, "nofailover") if "nofailover" in entry else priority <= 0
+        if is_synchronous and _has_tag(entry, "nosync"):
+            is_excluded = True  # In synchronous mode, Patroni promotes only a synchronous standby.
+            result.record_behavior_difference(
+                msg(
+                    "import_patroni.nosync_node",
+                    "{node} has the tag nosync, so it does not take over automatically, but commits may wait for it",
+                    node=node["name"],
+                )
+            )
+        if is_excluded:
+            node["takeover"], priority = "Manual", 0
+        if "=" not in argument and (has_priorities or is_excluded):
+            node["priority"] = max(0, min(priority, 1000))
     return nodes
+
+
+def _translate_rest_api(
+    result: ImportResult, local: Settings, tags: _Tags, *, knows_all_members: bool
+) -> dict[str, Any]:
+    """Return ``spec.patroniChecks``, so that a load balancer can keep its health checks, or nothing."""
+    host, _, port = local.text("restapi", "listen").rpartition(":")
+    host = {"localhost": "127.0.0.1"}.get(host, host.strip("[]"))
+    files = {field: local.text("restapi", key) for key, field in _TLS_FIELDS.items()}
+    if local.text("restapi", "verify_client") != "required":  # Otherwise a health check needs no certificate.
+        files["clientCaFile"] = ""
+    files = {field: path for field, path in files.items() if path and files["certificateFile"]}
+    is_valid = re.fullmatch(r"[0-9]{1,5}", port) and 0 < int(port) < 65536
+    if not is_valid or any(map(string_formats.check_absolute_path, files.values())):
+        if local.has("restapi") and not knows_all_members:
+            result.record_behavior_difference(
+                msg(
+                    "import_patroni.no_checks",
+                    "to keep /primary and /replica for a load balancer, set spec.patroniChecks",
+                )
+            )
+        return {}
+    for key in ("listen", *(key for key, field in _TLS_FIELDS.items() if field in files)):
+        local.pop("restapi", key)
+    checks: dict[str, Any] = {"port": int(port), **files}
+    if host in ("127.0.0.1", "::1"):
+        checks["addresses"] = [host]
+    elif host not in ("", "*", "0", "0.0.0.0", "::") and not knows_all_members:  # noqa: S104
+        result.record_behavior_difference(
+            msg(
+                "import_patroni.checks_on_all_addresses",
+                "the health checks answer on every address of a node; limit them with spec.patroniChecks.addresses",
+            )
+        )
+    if excluded := [node for node, entry in tags.items() if _has_tag(entry, "noloadbalance")]:
+        checks["noLoadBalance"] = excluded
+    return checks
 
 
 def _translate_stop_timeout(result: ImportResult, shared: Settings) -> dict[str, Any]:

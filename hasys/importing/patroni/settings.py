@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 import yaml
 
+from hasys.api.schema.yaml_tree import stray_character_hint
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
@@ -53,11 +54,13 @@ class Settings:
             if match := _TEMPLATE.search(text):
                 raise _template_error(text.count("\n", 0, match.end()) + 1) from None
             mark = getattr(error, "problem_mark", None)
+            line = mark.line if mark else 0
             raise Refused(
                 msg(
                     "import_patroni.invalid_yaml",
-                    "line {line} is not valid YAML, so Patroni cannot read the file either",
-                    line=mark.line + 1 if mark else 1,
+                    "line {line} is not valid YAML, so Patroni cannot read the file either{hint}",
+                    line=line + 1,
+                    hint=stray_character_hint(text, line),
                 )
             ) from None
 

@@ -18,7 +18,9 @@ _REASONS_BY_KEYS = {
     "etcd etcd3 consul zookeeper exhibitor kubernetes raft namespace": msg(
         "import_patroni.store", "hasys has a built-in store"
     ),
-    "restapi ctl": msg("import_patroni.rest_api", "hasys is controlled through its own API, with its own certificates"),
+    "restapi ctl": msg(
+        "import_patroni.rest_api", "only the health checks of the REST API remain; hasys has its own API"
+    ),
     "log": msg("import_patroni.log", "the log of hasys is configured in node.yaml"),
     "watchdog": msg("import_patroni.watchdog", "configure the watchdog in node.yaml; see 'hasys docs fencing'"),
     "ttl loop_wait retry_timeout": msg(
@@ -61,7 +63,7 @@ _REASONS_BY_KEYS = {
     "postgresql.callbacks": msg(
         "import_patroni.callback", "hasys does not run this callback; use a Command resource or a VirtualIP"
     ),
-    "tags.nosync tags.sync_priority": msg(
+    "tags.sync_priority": msg(
         "import_patroni.nosync", "any standby at the primary site can become the synchronous standby"
     ),
     "tags.replicatefrom tags.nostream": msg("import_patroni.cascading", "every replica streams from the primary"),

@@ -46,6 +46,14 @@ def test_include_for_one_host_sets_only_its_values(tmp_path: Path) -> None:
     assert specs(result)["VirtualIP/ip-192-0-2-1"]["interface"] == {"n1": "ens1", "n2": "ens2"}
 
 
+def test_included_link_may_leave_a_block_open(tmp_path: Path) -> None:
+    (tmp_path / "role.conf").symlink_to("master.conf")
+    main = "vrrp_instance a {\n include ${_PWD}/role.conf\n 192.0.2.1/24\n }\n}\n"
+    result = import_files(tmp_path, {"keepalived.conf": main, "master.conf": "interface ens1\nvirtual_ipaddress {\n"})
+    assert specs(result)["VirtualIP/ip-192-0-2-1"]["interface"] == "ens1"
+    assert result.skipped == []
+
+
 def test_missing_and_recursive_includes_are_reported_and_pipes_are_not_opened(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     result = import_files(tmp_path, {"keepalived.conf": "include pipe\ninclude *.conf\n"})

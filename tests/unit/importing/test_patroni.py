@@ -42,7 +42,9 @@ def database(result: ImportResult) -> dict[str, Any]:
 
 def test_default_replication_stays_asynchronous() -> None:
     result = translate(leader="n2", address="192.0.2.120/24")
-    assert database(result) == {"cluster": "/srv/pg/data", "firstCopy": "n2", "replication": "Asynchronous"}
+    assert database(result) == {
+        "cluster": "/srv/pg/data", "firstCopy": "n2", "replication": "Asynchronous", "patroniChecks": {"port": 8008},
+    }  # fmt: skip
     assert specs(result)["VirtualIP/shop-db-ip"]["after"] == ["shop-db-server"]
     assert has_message("\n".join(result.notes), "import_patroni.asynchronous")
 
@@ -93,6 +95,20 @@ def test_member_that_must_not_be_promoted_gets_manual_takeover(tag: str) -> None
     assert "takeover" not in first
 
 
+@pytest.mark.parametrize(("mode", "takeover"), [("on", "Manual"), ("off", None)])
+def test_nosync_member_is_not_promoted_in_synchronous_mode(mode: str, takeover: str | None) -> None:
+    result = translate(LOCAL + "tags: {nosync: true}", dynamic=f"synchronous_mode: {mode}")
+    assert specs(result)["Group/shop-db"]["nodes"][1].get("takeover") == takeover
+
+
+def test_health_checks_keep_their_port_and_certificate() -> None:
+    api = "listen: localhost:8443\n  certfile: /etc/p.crt\n  cafile: /etc/ca.crt\n  verify_client: optional"
+    result = translate(LOCAL.replace("listen: 0.0.0.0:8008", api) + "tags: {noloadbalance: true}")
+    assert database(result)["patroniChecks"] == {
+        "port": 8443, "certificateFile": "/etc/p.crt", "addresses": ["127.0.0.1"], "noLoadBalance": ["n2"],
+    }  # fmt: skip
+
+
 def test_priorities_of_all_members_are_kept() -> None:
     result = translate(LOCAL + "tags: {failover_priority: 5}", tags={"n1": {"nofailover": False}})
     assert [node["priority"] for node in specs(result)["Group/shop-db"]["nodes"]] == [1, 5]
@@ -138,6 +154,7 @@ def test_unknown_settings_are_reported_with_their_line() -> None:
         (LOCAL.replace("Shop_DB", "{{ name }}"), "import_patroni.template"),
         (LOCAL + f"x: *{SECRET}", "import_patroni.invalid_yaml"),
         (LOCAL + "x: &x {y: *x}", "import_patroni.invalid_yaml"),
+        (LOCAL.replace("  data_dir", "\tdata_dir"), "yaml.tab"),
         ("[" * 5000, "import_patroni.invalid_yaml"),
         ("- hosts: all", "import_patroni.not_a_mapping"),
     ],
