@@ -86,6 +86,7 @@ nav:
           - guides/migration.md
           - guides/migrate-from-keepalived.md
           - guides/migrate-from-patroni.md
+          - guides/migrate-from-safekit.md
           - guides/migrate-from-hasys-v5.md
           - guides/uninstall.md
       - Protect services and data:

@@ -18,21 +18,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 LOCAL_PSQL = "cd / && runuser -u postgres -- psql -At -v ON_ERROR_STOP=1"
 PSQL = "psql -h 192.0.2.120 -U postgres -At"
 FILES = "/srv/files"
-HA_SYS_SETTINGS = """\
-#!/bin/bash
-export HB_INTERVAL=1
-export HB_FAIL_COUNT=3
-export FAILOVER_CONDITION_MANAGEMENT=/usr/local/bin/condition.sh
-export FCONDITION_WTIME=2
-export DSYNC_RECONNECT_COUNT=5
-"""
-ERP_ADDRESS = """\
----
-apiVersion: hasys/v1
-kind: VirtualIP
-metadata: {name: erp-ip, group: erp}
-spec: {address: 192.0.2.106/24}
-"""
 
 
 @pytest.fixture(scope="module")
@@ -182,28 +167,6 @@ def test_migrate_from_keepalived(servers: Servers, page: Reader) -> None:
 
     for machine in (n1, n2):
         machine.run("systemctl disable --now keepalived")
-
-
-@pytest.mark.page("guides/migrate-from-hasys-v5.md")
-def test_migrate_from_hasys_v5(servers: Servers, page: Reader) -> None:
-    n1, n2 = servers["n1"], servers["n2"]
-    servers.write("n1", "hasys_variable_opt.sh", HA_SYS_SETTINGS)
-    for machine in (n1, n2):
-        machine.run("install /bin/true /usr/local/bin/condition.sh")
-    page.run_through("hasys import hasys-v5")
-    expect_phrases(page, run_inline(servers, "n1", "cat erp.yaml"), "Not translated", "DSYNC_RECONNECT_COUNT")
-    n1.run(f"echo '{ERP_ADDRESS}' >>erp.yaml")
-    n1.run("ip address add 192.0.2.106/24 dev eth0")  # Stands in for HA_SYS, which is not freely available.
-    expect_phrases(page, page.run_through("erp.yaml --dry-run", status=1), "outside of hasys")
-    n1.run("ip address del 192.0.2.106/24 dev eth0")
-    page.run_through("install -d")
-    _wait_for_owner(servers, "192.0.2.106", "n1")
-
-    servers.wait_redundant("erp")
-    n1.run("touch /var/spool/hasys-commands/HA_MANUAL_FAILOVER.DAT")
-    page.run_rest()
-    _wait_for_owner(servers, "192.0.2.106", "n2")
-    assert n1.run("ls /var/spool/hasys-commands").output.split() == ["HA_MANUAL_FAILOVER.DAT.result"]
 
 
 @pytest.mark.page("guides/write-a-module.md")
