@@ -37,10 +37,13 @@ async def _preflight(resource: pb.OcfResource, context: PreflightContext) -> str
 
 
 def _requirements(resource: pb.OcfResource) -> Requirements:
-    """Return the agent, and the programs and the files below /etc that its parameters name."""
+    """Return the agent, and the programs, mount point and files below /etc that its parameters name."""
     spec = resource.spec
     programs = tuple(path for name in _PROGRAM_PARAMETERS if (path := spec.parameters.get(name, "")).startswith("/"))
+    directory = spec.parameters.get("directory", "").rstrip("/") if spec.agent == "ocf:heartbeat:Filesystem" else ""
     return Requirements(
+        managed_paths=(directory,) if directory else (),  # The files in it move with the group.
+        shares_files=bool(directory),
         helpers=(Invocation((str(agent_path(spec.agent)),)),),
         programs=programs or _DEFAULT_PROGRAMS.get(spec.agent, ()),
         configuration=tuple(sorted(value for value in spec.parameters.values() if value.startswith("/etc/"))),
