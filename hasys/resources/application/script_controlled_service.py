@@ -98,23 +98,6 @@ class ScriptedService(Service):
         self._had_processes = self.paths.cgroup.is_populated()
         return record.get("script") == "started" and self.paths.is_record_current(record)
 
-    async def is_running_unrecorded(self) -> bool:
-        try:
-            return self._config.status is not None and await self._run_script(self._config.status, "status") is None
-        except HasysError:
-            return False
-
-    async def take_in_place(self) -> None:
-        # Nothing identifies the processes of a script, so only those in the cgroups of runsIn can be fenced.
-        if not self.paths.cgroup.is_populated():
-            raise PermanentError(
-                msg(
-                    "application.not_in_place",
-                    "no process of the service is in a cgroup that runsIn names, so a fence could not kill it",
-                )
-            )
-        self.paths.save_record(script="started")
-
     def take_over(self, previous: Service) -> None:
         super().take_over(previous)
         self._had_processes = self.paths.cgroup.is_populated()

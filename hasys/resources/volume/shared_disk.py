@@ -141,7 +141,7 @@ class SharedDiskDriver(Driver):
         self._disk = previous._disk
 
     async def run(self) -> None:
-        if not await (self._take_in_place() if self.context.is_adopting() else self._unmount_if_failed()):
+        if not await self._unmount_if_failed():
             return
         while True:
             if self._find_mount() is None:
@@ -202,25 +202,6 @@ class SharedDiskDriver(Driver):
         self._paths.delete_record()
 
     # ------------------------------------------------------------------------------------------------ start
-
-    async def _take_in_place(self) -> bool:
-        """Accept the mount of another cluster manager, and return whether it is usable. It is never unmounted here."""
-        mount = self._find_mount()
-        if mount is None:
-            self.set_state(
-                State.FAILED,
-                msg(
-                    "shared_disk.was_unmounted",
-                    "{device} was unmounted from {path}",
-                    device=self._device,
-                    path=self._point,
-                ),
-            )
-            return False
-        disk = self._current_disk
-        with suppress(TemporaryError):  # Only a later agent needs the record.
-            self._paths.save_record(disk=disk.number, seq=disk.seq)
-        return not await self._fail_if_broken(mount)
 
     async def _unmount_if_failed(self) -> bool:
         """Unmount a file system that failed or was fenced before this start, so that it is checked and mounted again.

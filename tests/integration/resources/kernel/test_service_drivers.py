@@ -477,26 +477,3 @@ async def test_missing_systemd_is_reported(harness: DriverHarness) -> None:
     async with running(driver):
         assert starts_with_message(driver.condition.message, "systemd_unit.no_systemd")
     await driver.stop(force=False)
-
-
-@pytest.mark.parametrize("is_in_reach", [True, False])
-async def test_daemon_of_another_manager_is_taken_only_if_a_fence_reaches_it(
-    harness: DriverHarness, is_in_reach: bool
-) -> None:
-    context, paths = harness.driver_context()
-    start = pb.Script(command=["touch", str(harness.directory / "started")])
-    spec = pb.ApplicationSpec(start=start, status=pb.Script(command=["true"]), restart=FAST_RESTART)
-    driver = application.create_application_driver(replace(context, is_adopting=lambda: True), spec, paths)
-    async with await anyio.open_process(["sleep", "600"]) as daemon:
-        try:
-            if is_in_reach:
-                paths.cgroup.create()
-                paths.cgroup.procs_file.write_text(str(daemon.pid))
-            assert await driver.adopt()
-            async with running(driver):
-                assert driver.condition.state is (State.RUNNING if is_in_reach else State.FAILED)
-            assert await application.create_application_driver(context, spec, paths).adopt() == is_in_reach
-            assert daemon.returncode is None
-            assert not (harness.directory / "started").exists()
-        finally:
-            daemon.kill()
