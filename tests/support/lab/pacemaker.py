@@ -21,6 +21,7 @@ from hasys.lab.shell import LabError, until
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.disks import TwoKernelDisk
 from tests.support.lab.environment import VIP, lab_or_skip
+from tests.support.lab.exclusive_resources import Disk, Program
 from tests.support.lab.instrumented import Cluster
 
 GROUP = "shop"
@@ -29,6 +30,7 @@ MOUNT_POINT = "/srv/shop"
 DATA_DIR = f"{MOUNT_POINT}/data"
 WEB_UNIT = "shop-web.service"
 WEB_PORT = 8080
+SECRET = "only-in-the-cib"
 TIMEOUT_SECONDS = 120.0
 
 _COROSYNC_CONFIG = """\
@@ -81,6 +83,7 @@ rsc_defaults resource-stickiness=100
 primitive fs ocf:heartbeat:Filesystem params device={device} directory={point} fstype=ext4 \
   op monitor interval=10s timeout=40s
 primitive db ocf:heartbeat:pgsql params pgctl={programs}/pg_ctl psql={programs}/psql pgdata={data} \
+  monitor_user=postgres monitor_password={secret} \
   op monitor interval=10s timeout=30s op start timeout=120s op stop timeout=120s
 primitive web systemd:shop-web op monitor interval=10s timeout=60s op start timeout=100s op stop timeout=100s
 primitive ip ocf:heartbeat:IPaddr2 params ip={address} cidr_netmask=24 nic=eth0 op monitor interval=10s timeout=20s
@@ -102,6 +105,8 @@ class PacemakerLab:
         self.machines = [cluster.machine(name) for name in cluster.nodes]
         self.disk = TwoKernelDisk(self.lab.record.data / "storage", self.machines, megabytes=256)
         self.lab.on_close(self.disk.close)
+        self.watch = self.lab.watch([VIP], cluster.nodes)
+        self.probe = self.lab.probe(VIP)
 
     def start(self) -> None:
         """Start Pacemaker, and wait until it runs the service."""
@@ -110,10 +115,15 @@ class PacemakerLab:
             list(pool.map(self._install, self.machines))
         first.run("sh", "-ec", _CREATE_DATA, self.disk.device, str(programs), timeout=TIMEOUT_SECONDS)
         text = _CONFIGURATION.format(
-            device=self.disk.device, point=MOUNT_POINT, programs=programs, data=DATA_DIR, address=VIP
+            device=self.disk.device, point=MOUNT_POINT, programs=programs, data=DATA_DIR, address=VIP, secret=SECRET
         )
         text += "".join(_FENCE_DEVICE.format(node=name, file=self._fence_file(name)) for name in self.cluster.nodes)
-        until(self._are_all_online, TIMEOUT_SECONDS, "every Pacemaker node to be online")
+        self.wait_online()
+        programs_in_use = (
+            Program("db", frozenset({b"no environment"}), f"postgres -D {DATA_DIR}".encode()),
+            Program("web", frozenset({f"{booted.UNIT}={WEB_UNIT}".encode()})),
+        )
+        self.lab.holders.track([Disk(self.disk.device), *programs_in_use])
         self.configure(text)
         self.wait_running()
 
@@ -141,8 +151,21 @@ class PacemakerLab:
         """Add to the configuration, in the syntax of crmsh."""
         self._any_machine().run("crm", "--force", "configure", "load", "update", "-", feed=text, timeout=60)
 
+    def crm(self, *arguments: str) -> None:
+        self._any_machine().run("crm", "--force", *arguments, timeout=TIMEOUT_SECONDS)
+
+    def running_on(self) -> list[str]:
+        """Return the nodes that have a process of Corosync or Pacemaker."""
+        return [m.name for m in self.machines if m.on and (m.processes("corosync") or m.processes("pacemakerd"))]
+
+    def service_pids(self, node: str) -> list[int]:
+        """Return the main processes of the database and the web server on a node."""
+        machine = self.cluster.machine(node)
+        return [*machine.processes(DATA_DIR), *machine.processes("http.server")]
+
     def _any_machine(self) -> Machine:
-        return next(machine for machine in self.machines if machine.on)
+        on = [machine for machine in self.machines if machine.on]
+        return next((machine for machine in on if machine.processes("pacemakerd")), on[0])
 
     def status(self) -> ElementTree.Element:
         """Return the output of crm_mon, or an empty element if Pacemaker does not run."""
@@ -151,11 +174,17 @@ class PacemakerLab:
         return ElementTree.Element("pacemaker-result")
 
     def configuration(self) -> str:
-        """Return the configuration section of the CIB."""
+        """Return the configuration section of the CIB, as text."""
         return self._any_machine().run("cibadmin", "--query", "--scope", "configuration")
 
-    def _are_all_online(self) -> bool:
-        return len(self.status().findall("nodes/node[@online='true']")) == len(self.machines)
+    def wait_online(self) -> None:
+        online = "nodes/node[@online='true']"
+        until(lambda: len(self.status().findall(online)) == len(self.machines), TIMEOUT_SECONDS, "every Pacemaker node")
+
+    def was_fencing_requested(self) -> bool:
+        """Return whether the log of any node shows a request to fence."""
+        logs = (machine.run("cat", "/var/log/pacemaker/pacemaker.log") for machine in self.machines)
+        return any("Requesting fencing" in log for log in logs)
 
     def holder(self) -> str:
         """Return the node on which Pacemaker manages and runs the whole group, or "" if there is none."""
@@ -183,7 +212,7 @@ _WRITE_FIRST_CIB = "install -o hacluster -g haclient -m 600 /dev/stdin /var/lib/
 def pacemaker_lab(nodes: tuple[str, ...] = ("n1", "n2")) -> Iterator[PacemakerLab]:
     """Yield a lab in which Pacemaker runs the service. A cluster of two nodes also has a hasys witness."""
     if not is_installed():
-        pytest.skip("needs Pacemaker, crmsh, the fence agents and PostgreSQL: make setup")
+        pytest.skip("needs Pacemaker, crmsh, the fence agents and PostgreSQL: make adoption")
     with lab_or_skip() as lab:
         cluster = Cluster(lab, nodes=nodes, witness="w" if len(nodes) == 2 else None)
         with skip_without_systemd():

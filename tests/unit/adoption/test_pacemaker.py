@@ -1,0 +1,354 @@
+"""Test the plan and the steps of an adoption from Pacemaker, against a scripted cluster and in virtual time."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from hasys.adoption import commands, units
+from hasys.adoption.pacemaker import steps
+from hasys.adoption.pacemaker.cib import Action, Cib, ClusterStatus, parse_actions
+from hasys.adoption.pacemaker.steps import Pacemaker
+from hasys.adoption.pacemaker.tools import PacemakerTools
+from hasys.adoption.product import AdoptionPlan, Inspection, Step
+from hasys.importing.pacemaker import report
+from hasys.model.errors import Refused
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+from tests.support.messages import has_message, pattern
+
+NAMES = {"n1": "alpha.example.com", "n2": "beta.example.com"}
+ALPHA, BETA = NAMES.values()
+AGENTS = {"ip": "ocf:heartbeat:IPaddr2", "db": "ocf:heartbeat:pgsql", "web": "systemd:web"}
+
+
+def primitive(name: str, agent: str, **parameters: str) -> str:
+    agent_class, *provider, agent_type = agent.split(":")
+    pairs = "".join(f'<nvpair id="{name}-{key}" name="{key}" value="{value}"/>' for key, value in parameters.items())
+    return (
+        f'<primitive id="{name}" class="{agent_class}" type="{agent_type}" '
+        + "".join(f'provider="{text}"' for text in provider)
+        + f'><instance_attributes id="{name}-parameters">{pairs}</instance_attributes></primitive>'
+    )
+
+
+class FakeCluster(PacemakerTools):
+    """Pacemaker and systemd as n1 sees them. ``log`` has every change that a step has made."""
+
+    def __init__(self) -> None:
+        self.properties = {"stonith-enabled": "false"}
+        self.agents = dict(AGENTS)
+        self.parameters = {"ip": {"ip": "192.0.2.9"}, "db": {"pgdata": "/srv/db"}}
+        self.other_resources = self.constraints = ""
+        self.online = {ALPHA: 'online="true"', BETA: 'online="true"'}
+        self.attributes: dict[str, dict[str, str]] = {ALPHA: {}, BETA: {}}
+        self.seen_on = {name: [ALPHA] for name in AGENTS}
+        self.runs_on = ALPHA
+        """Where a probe finds the resources."""
+        self.failed: set[str] = set()
+        self.has_quorum = self.is_running = True
+        self.idle_at = self.saved_at = self.now = 0.0
+        self.actions_after_maintenance: list[Action] = []
+        self.node_facts = {
+            member: f"name {name}\nunit corosync.service\nunit pacemaker.service\n" for member, name in NAMES.items()
+        }
+        self.log: list[str] = []
+
+    def read_cib(self) -> Cib:
+        def pairs(values: dict[str, str]) -> str:
+            return "".join(f'<nvpair id="{name}" name="{name}" value="{value}"/>' for name, value in values.items())
+
+        members = "".join(
+            primitive(name, agent, **self.parameters.get(name, {})) for name, agent in self.agents.items()
+        )
+        nodes = "".join(f'<node id="{name}" uname="{name}"/>' for name in NAMES.values())
+        states = "".join(
+            f'<node_state uname="{name}"><transient_attributes>{pairs(values)}</transient_attributes></node_state>'
+            for name, values in self.attributes.items()
+        )
+        return Cib(
+            f'<cib><configuration><crm_config><cluster_property_set id="cib-bootstrap-options">{pairs(self.properties)}'
+            f"</cluster_property_set></crm_config><nodes>{nodes}</nodes>"
+            f'<resources><group id="shop">{members}</group>{self.other_resources}</resources>'
+            f"<constraints>{self.constraints}</constraints></configuration><status>{states}</status></cib>"
+        )
+
+    def read_saved_cib(self) -> Cib:
+        return self.read_cib() if self.now >= self.saved_at else self.read_cib().without_maintenance()
+
+    def read_status(self) -> ClusterStatus:
+        nodes = "".join(f'<node name="{name}" {state}/>' for name, state in self.online.items())
+        resources = "".join(
+            f'<resource id="{name}" resource_agent="{self.agents.get(name, "")}" failed="{name in self.failed}" '
+            f'managed="{not self.read_cib().is_in_maintenance}">'
+            + "".join(f'<node name="{node}"/>' for node in active)
+            + "</resource>"
+            for name, active in self.seen_on.items()
+        )
+        return ClusterStatus(
+            f'<r><summary><current_dc name="{BETA}" with_quorum="{self.has_quorum}"/></summary>'
+            f"<nodes>{nodes}</nodes><resources>{resources}</resources></r>"
+        )
+
+    def is_idle(self, coordinator: str) -> bool:
+        return self.now >= self.idle_at
+
+    def plan_actions(self, cib: Cib) -> list[Action]:
+        return [] if cib.is_in_maintenance else self.actions_after_maintenance
+
+    def enter_maintenance(self, cib: Cib) -> None:
+        self.log.append("pause")
+        self.properties |= {"maintenance-mode": "true", "hasys-adoption": "true"}
+
+    def leave_maintenance(self, previous_value: str) -> None:
+        self.log.append("resume")
+        del self.properties["hasys-adoption"], self.properties["maintenance-mode"]
+        self.properties |= {"maintenance-mode": previous_value} if previous_value else {}
+
+    def set_transient_attribute(self, name: str, value: str) -> None:
+        self.attributes[ALPHA][name] = value
+
+    def probe_again(self, resource: str) -> None:
+        self.seen_on[resource] = [self.runs_on]
+
+    def sleep(self, seconds: float) -> None:
+        self.now += seconds
+
+    def systemctl(self, command: Sequence[str], **_: object) -> tuple[int, str]:
+        if command[1] in ("start", "stop"):
+            self.log += [f"{command[1]} {unit}" for unit in command[3:]]
+            self.is_running = command[1] == "start"
+        return 0, ""
+
+    def run_on(self, member: str, command: Sequence[str]) -> tuple[int, str]:
+        return 0, "3: bond0    inet 192.0.2.9/26 scope global" if command[0] == "ip" else self.node_facts[member]
+
+    def plan(self) -> AdoptionPlan:
+        return Pacemaker(self).inspect(Inspection("n1", dict.fromkeys(NAMES, ()), {"w": ()}, self.run_on))
+
+    def step(self) -> Step:
+        plan = self.plan()
+        assert not plan.obstacles
+        return Step("n1", tuple(plan.nodes), plan.holders, plan.settings, {}, Path("/nonexistent"))
+
+    def adopt(self) -> Step:
+        step = self.step()
+        Pacemaker(self).pause(step)
+        Pacemaker(self).stop(step)
+        self.log.clear()
+        return step
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> FakeCluster:
+    fake = FakeCluster()
+    monkeypatch.setattr(steps, "time", SimpleNamespace(monotonic=lambda: fake.now, sleep=fake.sleep))
+    monkeypatch.setattr(steps, "RUNTIME_UNIT_DIR", tmp_path)
+    monkeypatch.setattr(report, "SECRET_DIRECTORY", str(tmp_path))
+    monkeypatch.setattr(commands, "run", fake.systemctl)
+    monkeypatch.setattr(units, "is_active", lambda _: fake.is_running)
+    monkeypatch.setattr(units, "block", lambda unit, _: fake.log.append(f"block {unit}"))
+    monkeypatch.setattr(units, "unblock", lambda _: None)
+    return fake
+
+
+def specs(plan: AdoptionPlan) -> dict[str, dict[str, object]]:
+    return {obj["metadata"]["name"]: obj["spec"] for obj in plan.result.objects}
+
+
+@proves("J10")
+def test_plan_has_the_names_of_members_and_the_address_as_it_is_configured(cluster: FakeCluster) -> None:
+    plan = cluster.plan()
+    assert (plan.obstacles, plan.holders, plan.nodes, cluster.log) == ([], {"shop": "n1"}, ["n1", "n2"], [])
+    assert specs(plan)["ip"] == {"address": "192.0.2.9/26", "interface": "bond0"}
+
+
+def test_init_script_that_systemd_runs_becomes_its_unit(cluster: FakeCluster) -> None:
+    cluster.agents["web"] = "lsb:web"
+    cluster.node_facts["n1"] += "running web\n"
+    assert specs(cluster.plan())["web"]["unit"] == "web.service"
+
+
+def add_resource(cluster: FakeCluster, name: str, xml: str) -> None:
+    cluster.other_resources, cluster.seen_on[name] = xml, [ALPHA]
+
+
+OBSTACLES: dict[str, Callable[[FakeCluster], object]] = {
+    "offline_node": lambda c: c.online.update({BETA: 'online="false"'}),
+    "remote_node": lambda c: c.online.update(guest='online="true" type="remote"'),
+    "witness_node": lambda c: c.online.update(w='online="true"'),
+    "foreign_node": lambda c: c.node_facts.update(n2=""),
+    "node_in_maintenance": lambda c: c.online.update({BETA: 'online="true" maintenance="true"'}),
+    "no_quorum": lambda c: setattr(c, "has_quorum", False),
+    "in_maintenance": lambda c: c.properties.update({"maintenance-mode": "yes"}),
+    "sbd": lambda c: c.properties.update({"have-watchdog": "true"}),
+    "needs_corosync": lambda c: c.agents.update(db="ocf:pacemaker:controld"),
+    "dependent_unit": lambda c: c.node_facts.update(n2=c.node_facts["n2"] + "unit dlm.service\n"),
+    "enabled_unit": lambda c: c.node_facts.update(n2=c.node_facts["n2"] + "enabled web\n"),
+    "busy": lambda c: setattr(c, "idle_at", 1),
+    "unhealthy": lambda c: c.failed.add("db"),
+    "split_group": lambda c: c.seen_on.update(web=[BETA]),
+    "init_script": lambda c: c.agents.update(web="lsb:web"),
+    "cibsecret": lambda c: c.parameters["db"].update(monitor_password="lrm://"),
+    "not_translated": lambda c: add_resource(c, "check", primitive("check", "nagios:check_tcp")),
+    "not_in_place": lambda c: add_resource(c, "x", f'<clone id="c">{primitive("x", "ocf:heartbeat:Dummy")}</clone>'),
+}
+
+
+@pytest.mark.parametrize("code", OBSTACLES)
+def test_obstacle_is_explained(cluster: FakeCluster, code: str) -> None:
+    OBSTACLES[code](cluster)
+    [obstacle] = cluster.plan().obstacles
+    assert has_message(obstacle, f"pacemaker_adoption.{code}")
+
+
+@pytest.mark.parametrize("properties", [{}, {"maintenance-mode": "off"}])
+def test_repeated_steps_restore_the_properties(cluster: FakeCluster, properties: dict[str, str]) -> None:
+    cluster.properties |= properties
+    before, step, product = dict(cluster.properties), cluster.step(), Pacemaker(cluster)
+    for action in (product.pause, product.stop, product.start, product.resume):
+        action(step)
+        action(step)
+    assert cluster.properties == before
+    assert list(dict.fromkeys(cluster.log)) == [
+        "pause", "block corosync.service", "block pacemaker.service", "stop pacemaker.service",
+        "stop corosync.service", "start corosync.service", "start pacemaker.service", "resume",
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("event", ["idle_at", "saved_at"])
+def test_pause_waits_for_running_actions_and_for_the_disk(cluster: FakeCluster, event: str) -> None:
+    step = cluster.step()
+    setattr(cluster, event, 30)
+    Pacemaker(cluster).pause(step)
+    assert cluster.now == 30
+
+
+@pytest.mark.parametrize(
+    ("change", "code"),
+    [
+        (lambda c: c.parameters["db"].update(pgport="5433"), "configuration_changed"),
+        (lambda c: c.seen_on.update(db=[BETA]), "wrong_holder"),
+        (lambda c: c.failed.add("db"), "resource_failed"),
+        (lambda c: c.online.update({BETA: 'online="true" unclean="true"'}), "nodes_offline"),
+    ],
+)
+def test_pause_fails_if_the_plan_is_outdated(
+    cluster: FakeCluster, change: Callable[[FakeCluster], object], code: str
+) -> None:
+    step = cluster.step()
+    change(cluster)
+    with pytest.raises(Refused, match=pattern(f"pacemaker_adoption.{code}")):
+        Pacemaker(cluster).pause(step)
+
+
+def test_maintenance_mode_of_the_user_survives_the_rollback(cluster: FakeCluster) -> None:
+    step = cluster.step()
+    cluster.properties["maintenance-mode"] = "true"
+    with pytest.raises(Refused, match=pattern("pacemaker_adoption.configuration_changed")):
+        Pacemaker(cluster).pause(step)
+    Pacemaker(cluster).resume(step)
+    assert cluster.log == []
+
+
+def test_secret_goes_from_the_cib_to_a_private_file_only(cluster: FakeCluster, tmp_path: Path) -> None:
+    cluster.parameters["db"]["monitor_password"] = "s3cret"
+    plan, step, file = cluster.plan(), cluster.step(), tmp_path / "shop-db.secret"
+    assert "s3cret" not in repr(plan)
+    Pacemaker(cluster).pause(step)
+    assert (file.read_text(), file.stat().st_mode & 0o777) == ("monitor_password=s3cret\n", 0o600)
+    file.write_text("monitor_password=other\n")
+    with pytest.raises(Refused, match=pattern("pacemaker_adoption.secret_differs")):
+        Pacemaker(cluster).pause(step)
+    assert file.read_text() == "monitor_password=other\n"
+
+
+def test_pacemaker_is_never_stopped_or_started_outside_maintenance_mode(cluster: FakeCluster) -> None:
+    step = cluster.step()
+    Pacemaker(cluster).stop(step)
+    assert cluster.log[0] == "pause"
+    cluster.log.clear()
+    del cluster.properties["maintenance-mode"]
+    with pytest.raises(Refused, match=pattern("pacemaker_adoption.not_saved")):
+        Pacemaker(cluster).start(step)
+    assert cluster.log == []
+
+
+@pytest.mark.parametrize(
+    ("actions", "code"),
+    [
+        ([Action("stop", "db", ALPHA), Action("start", "db", BETA)], "would_move"),
+        ([Action("stop", "db", ALPHA), Action("start", "db", ALPHA)], "would_interrupt"),
+    ],
+)
+def test_start_fails_if_pacemaker_would_interrupt_the_service(
+    cluster: FakeCluster, actions: list[Action], code: str
+) -> None:
+    step = cluster.adopt()
+    cluster.actions_after_maintenance = [Action("monitor", "db", ALPHA), Action("start", "fence", BETA)]
+    Pacemaker(cluster).start(step)
+    cluster.actions_after_maintenance += actions
+    with pytest.raises(Refused, match=pattern(f"pacemaker_adoption.{code}")):
+        Pacemaker(cluster).start(step)
+
+
+def test_start_restores_the_attributes_that_rules_test(cluster: FakeCluster) -> None:
+    cluster.constraints = (
+        '<rsc_location id="l" rsc="shop"><rule id="r" score="10">'
+        '<expression id="e" attribute="fast" operation="defined"/></rule></rsc_location>'
+    )
+    cluster.attributes[ALPHA] = {"fast": "1", "fail-count-db": "2"}
+    step = cluster.adopt()
+    cluster.attributes[ALPHA] = {}
+    Pacemaker(cluster).start(step)
+    assert cluster.attributes[ALPHA] == {"fast": "1"}
+
+
+def test_outdated_view_is_corrected_before_pacemaker_resumes(cluster: FakeCluster) -> None:
+    step = replace(cluster.adopt(), holders={"shop": "n2"})
+    cluster.runs_on = BETA
+    Pacemaker(cluster).resume(step)
+    assert cluster.seen_on == {name: [BETA] for name in AGENTS}
+    assert cluster.log == ["start corosync.service", "start pacemaker.service", "resume"]
+
+
+def test_pacemaker_without_quorum_stays_paused_because_it_would_stop_the_service(cluster: FakeCluster) -> None:
+    step = cluster.adopt()
+    cluster.has_quorum = False
+    with pytest.raises(Refused, match=pattern("pacemaker_adoption.no_quorum")):
+        Pacemaker(cluster).resume(step)
+    assert "resume" not in cluster.log
+
+
+def test_unit_has_the_drop_in_of_pacemaker_only_under_pacemaker(cluster: FakeCluster, tmp_path: Path) -> None:
+    unit, file = (
+        pb.SystemdUnit(spec=pb.SystemdUnitSpec(unit="web.service")),
+        tmp_path / "web.service.d/50-pacemaker.conf",
+    )
+    step = replace(cluster.adopt(), resources={"shop": [unit]})
+    Pacemaker(cluster).resume(step)
+    assert "Restart=no" in file.read_text()
+    Pacemaker(cluster).stop(step)
+    assert not file.exists()
+
+
+def test_pause_changes_the_property_where_the_user_defined_it() -> None:
+    one = '<cluster_property_set id="own"><nvpair id="m" name="maintenance-mode" value="no"/></cluster_property_set>'
+    document = "<cib><configuration><crm_config>{}</crm_config></configuration></cib>"
+    cib = Cib(document.format(one))
+    assert '<cluster_property_set id="own"><nvpair id="m" name="maintenance-mode" value="true"' in cib.render_pause()
+    assert (cib.has_conditional_maintenance, Cib(document.format(one * 2)).has_conditional_maintenance) == (False, True)
+
+
+def test_graph_yields_resource_and_fencing_actions_only() -> None:
+    actions = (
+        '<rsc_op operation="stop" on_node="a"><primitive id="db:1"/></rsc_op>',
+        '<pseudo_event operation="stop"/>',
+        '<crm_event operation="stonith" on_node="b"/>',
+    )
+    graph = "".join(f"<synapse><action_set>{action}</action_set></synapse>" for action in actions)
+    assert parse_actions(f"<g>{graph}</g>") == [Action("stop", "db", "a"), Action("stonith", "", "b")]
