@@ -85,6 +85,7 @@ nav:
           - guides/ansible.md
           - guides/migration.md
           - guides/migrate-from-keepalived.md
+          - guides/migrate-from-pacemaker.md
           - guides/migrate-from-patroni.md
           - guides/migrate-from-safekit.md
           - guides/migrate-from-hasys-v5.md
