@@ -68,6 +68,20 @@ async def test_permit_is_acted_on_without_delay(tmp_path: Path) -> None:
         assert agent.announced == ["10.0.0.9"]
 
 
+@proves("K4")
+async def test_address_is_not_added_while_a_placement_rule_delays_the_start(tmp_path: Path) -> None:
+    async with running_agent(tmp_path) as agent:
+        waiting = group()
+        waiting.status.placement_wait = "waiting for batch to stop on n1"
+        agent.put(waiting, vip(), app())
+        agent.permit("web", 1)
+        await settle(3)
+        assert (agent.assigned_addresses, agent.running) == ([], set())
+        agent.put(group())
+        await settle(3)
+        assert (agent.assigned_addresses, agent.running) == (["10.0.0.9"], {"app"})
+
+
 async def test_standby_only_filters_address(tmp_path: Path) -> None:
     async with running_agent(tmp_path) as agent:
         agent.put(group("n2", 4), vip())
