@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hasys.api.schema import fence_levels
 from hasys.api.server import agent_reports
 from hasys.monitors import interface_health, monitor_state_machine, network_monitor, threads
 from hasys.node import file_triggered_operation_runner, supervisor
@@ -14,7 +15,6 @@ from hasys.reconciler import (
     node_boot_hook,
 )
 from hasys.reconciler.connection_sync import scanner, tickler, wire
-from hasys.resources import fence_agent
 from hasys.resources.application import output_files, service_restart_supervisor
 from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip import driver as virtual_ip
@@ -115,7 +115,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
             format_bytes(output_files.PIPE_BYTES),
         ),
         ("Retry interval for a failed common start", format_seconds(node_boot_hook.RETRY_SECONDS)),
-        ("Maximum attempts to run a fence agent", str(fence_agent.MAX_ATTEMPTS)),
+        ("Maximum attempts to run a fence agent", str(fence_levels.MAX_ATTEMPTS)),
     ],
     "Monitors": [
         (

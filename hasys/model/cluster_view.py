@@ -48,6 +48,7 @@ class Fencing:
     """The configuration for powering off a node through a fence agent."""
 
     agent: str
+    """The agent, or a description of the agents of all levels."""
     delay: float = 5.0
     """The number of seconds that the node must have been lost before it is fenced."""
     nodes: tuple[str, ...] = ()

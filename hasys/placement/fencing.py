@@ -15,10 +15,8 @@ from hasys.model.placement_records import FencingRecord
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import has_recent_contact, node_loss_deadline
 
-MAX_ATTEMPTS = 3
-"""The number of times that the fence agent is run before the fence fails (see hasys.resources.fence_agent)."""
 REPORT_GRACE_SECONDS = 30.0
-"""The time, in addition to the attempts, within which the executing node must report the result."""
+"""The time, after the longest duration of the fence, within which the executing node must report the result."""
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
@@ -81,7 +79,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         builder.add_node_event(op.node, "FenceFailed", cause=concat(op.executor, ": ", op.outcome))
         builder.finish_operation(op, False, concat(op.executor, ": ", op.outcome))
     else:
-        deadline = builder.wait_start_time(op.since) + MAX_ATTEMPTS * 2 * op.timeout + REPORT_GRACE_SECONDS
+        deadline = builder.wait_start_time(op.since) + op.timeout + REPORT_GRACE_SECONDS
         if builder.check_deadline_or_schedule(deadline) or not _can_run_fence_agent(builder, op.executor):
             builder.finish_fence_operation(op.node)
             builder.finish_operation(

@@ -26,7 +26,7 @@ from hasys.model.replica_rebuild import RebuildRequest
 from hasys.reconciler.drills import DrillInconclusive
 from hasys.reconciler.hasys_process_restarter import ProcessRestarter
 from hasys.reconciler.store_client import AgentReport, set_reported_prose
-from hasys.resources import fence_agent
+from hasys.resources import fence_agent, fence_sequence
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
@@ -204,7 +204,7 @@ class CommandExecutor:
     async def _run_fence_agent(self, spec: pb.OperationSpec) -> pb.RunResult:
         log.warning("fencing %s: %s", spec.node, spec.reason)
         try:
-            outcome = await fence_agent.fence(spec.fencing)
+            outcome = await fence_sequence.fence(spec.fencing)
         except fence_agent.FenceFailed as e:
             log.error("cannot fence %s: %s", spec.node, e)
             return _build_result(str(e), exited=True, exit_code=1)

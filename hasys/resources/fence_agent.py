@@ -16,6 +16,7 @@ from pathlib import Path
 
 import anyio
 
+from hasys.api.schema.fence_levels import MAX_ATTEMPTS, RETRY_SECONDS
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
@@ -26,10 +27,6 @@ from hasys.util.files import check_private, memory_file
 from hasys.util.install_hints import install_command
 from hasys.v1 import objects_pb2 as pb
 
-MAX_ATTEMPTS = 3
-"""The number of times that fencing is attempted."""
-RETRY_SECONDS = 2.0
-"""The delay between attempts."""
 SEARCH_DIRS = ("/usr/sbin", "/usr/bin", "/usr/local/sbin")
 """The directories that are searched for agents."""
 _MAX_SECRET_FILE_BYTES = 64 * 1024
@@ -49,7 +46,7 @@ class AgentResult:
 
 
 async def fence(spec: pb.FencingSpec) -> str:
-    """Power the node off or power-cycle it, and return a summary with the duration of each step.
+    """Power the node off or power-cycle it with a single agent, and return a summary with the duration of each step.
 
     Raise :class:`FenceFailed` with the last error if every attempt fails.
     """
@@ -72,13 +69,7 @@ async def fence(spec: pb.FencingSpec) -> str:
             return concat(spec.agent, ": ", join_texts(", ", steps)) + (
                 msg("fence_agent.attempt", ", attempt {attempt}", attempt=attempt) if attempt > 1 else ""
             )
-        error = msg(
-            "fence_agent.action_failed",
-            "{agent} {action}: exit status {status}",
-            agent=spec.agent,
-            action=action,
-            status=result.code,
-        ) + (": " + result.output if result.output else "")
+        error = describe_failure(spec.agent, action, result)
         if attempt < MAX_ATTEMPTS:
             await anyio.sleep(RETRY_SECONDS)
     raise FenceFailed(
@@ -94,13 +85,34 @@ def _format_action_duration(action: str, started_at: float) -> str:
 async def _verify_power_off(program: str, options: dict[str, str], timeout: float) -> None:
     """Raise :class:`FenceFailed` if the agent reports that the power is on. An agent that cannot tell is trusted."""
     if (await run_agent(program, {**options, "action": "status"}, timeout)).code == 0:
-        raise FenceFailed(
-            msg(
-                "fence_agent.power_still_on",
-                "{program}: the off action succeeded, but the power is still on",
-                program=program,
-            )
-        )
+        raise FenceFailed(describe_power_still_on(program))
+
+
+def describe_power_still_on(program: str) -> str:
+    return msg(
+        "fence_agent.power_still_on", "{program}: the off action succeeded, but the power is still on", program=program
+    )
+
+
+def describe_failure(agent: str, action: str, result: AgentResult) -> str:
+    failure = msg(
+        "fence_agent.action_failed",
+        "{agent} {action}: exit status {status}",
+        agent=agent,
+        action=action,
+        status=result.code,
+    )
+    return concat(failure, ": ", result.output) if result.output else failure
+
+
+async def read_metadata(program: str, timeout: float) -> str:
+    """Return the XML in which the agent describes itself, or "" if it does not."""
+    try:
+        with memory_file(b"action=metadata\n") as stdin:
+            code, output = await CommandRunner().run([program], timeout, stdin=stdin, new_session=True)
+    except OSError:
+        return ""
+    return output if code == 0 else ""
 
 
 async def run_agent(program: str, options: dict[str, str], timeout: float) -> AgentResult:

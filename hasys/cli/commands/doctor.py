@@ -28,6 +28,7 @@ from hasys.node.doctor.ca_key import check_ca_key
 from hasys.node.doctor.connectivity import check_connectivity
 from hasys.node.doctor.directories import check_directory_support
 from hasys.node.doctor.dns import check_dns_names
+from hasys.node.doctor.fence_devices import check_fence_devices
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
 from hasys.node.doctor.network_managers import check_network_managers
@@ -200,6 +201,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield from check_audit_log()
         yield from check_dns_names(config)
         yield from check_bgp(config)
+        yield from check_fence_devices(config)
         yield from check_ocf_resources(config)
         yield from check_saved_virtual_ips(config)
         yield from check_batch_space(config)

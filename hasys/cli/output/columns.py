@@ -7,6 +7,7 @@ from typing import Any
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.api.schema import fence_levels
 from hasys.api.schema.displayed_status import displayed_state_and_node
 from hasys.api.schema.kinds import RESOURCES
 from hasys.api.schema.kinds.base import Column
@@ -134,7 +135,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
     ),
     "Fencing": (
         _NAME,
-        Column("AGENT", lambda o: o.spec.agent),
+        Column("AGENT", lambda o: fence_levels.describe_agents(o.spec)),
         Column("ACTION", lambda o: pb.FencingSpec.Action.Name(o.spec.action)),
         Column("NODES", lambda o: ",".join(o.spec.nodes)),
         Column("STATE", lambda o: "Failed" if o.status.failed else "Running" if o.status.operation else "Ready"),

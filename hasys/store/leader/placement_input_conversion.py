@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from hasys.api.schema import differences
+from hasys.api.schema import differences, fence_levels
 from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
@@ -77,7 +77,10 @@ def node_of(node: pb.Node, fencing: pb.Fencing | None = None) -> model.Node:
 def fencing_of(fencing: pb.Fencing) -> model.Fencing:
     spec = fencing.spec
     return model.Fencing(
-        spec.agent, duration_field_seconds(spec, "delay"), tuple(spec.nodes), fencing_record(fencing.status)
+        fence_levels.describe_agents(spec),
+        duration_field_seconds(spec, "delay"),
+        tuple(spec.nodes),
+        fencing_record(fencing.status),
     )
 
 
@@ -273,7 +276,7 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
 
 
 def _operation_timeout(spec: pb.OperationSpec) -> float:
-    """Return the seconds that the operation's command or fence agent may take."""
+    """Return the seconds that the operation's command or all attempts of its fence may take."""
     if spec.type == pb.OperationSpec.Fence:
-        return duration_field_seconds(spec.fencing, "timeout")
+        return fence_levels.max_fence_seconds(spec.fencing)
     return seconds(spec.timeout) if spec.HasField("timeout") else RUN_TIMEOUT_SECONDS

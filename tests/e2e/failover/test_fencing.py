@@ -54,3 +54,43 @@ def test_programs_start_elsewhere_only_after_frozen_node_is_powered_off(scenario
     scenario.wait_for_event("FenceStarted", scenario.active)
     assert " s" in message
     assert stage.cluster.wait_running(GROUP) == scenario.standby
+
+
+LEVELS_MANIFEST = """apiVersion: hasys/v1
+kind: Fencing
+metadata: {{name: {node}}}
+spec:
+  levels:
+    - devices: [{{agent: /bin/false}}]
+    - devices: [{{agent: {agent}, options: {{plug: a}}}}, {{agent: {agent}, options: {{plug: b}}}}]
+  delay: 0s
+  wait: 1h
+"""
+
+
+@pytest.mark.deep
+@proves("K4")
+def test_second_level_switches_off_both_power_supplies(scenario: Scenario, tmp_path: Path) -> None:
+    stage, lost, outlets = scenario.env, scenario.env.machine(scenario.active), {"a": True, "b": True}
+    other, overlaps = stage.machine(scenario.standby), []
+    config = stage.cluster.folder / scenario.standby / "node.yaml"
+
+    def set_power(plug: str, on: bool) -> None:
+        outlets[plug] = on
+        if not any(outlets.values()):
+            overlaps.append(bool(other.processes(SERVER_PROCESS)))
+            stage.lab.power_off(scenario.active)
+
+    with PowerSwitch(tmp_path, set_power, outlets.__getitem__) as switch:
+        stage.cluster.apply(LEVELS_MANIFEST.format(node=scenario.active, agent=switch.agent))
+        try:
+            report = stage.cluster.on_node(scenario.standby, "doctor", "--config", str(config)).stdout
+            assert f"level 2, device 2 ({switch.agent}): the device responds" in " ".join(report.split())
+            lost.freeze("guard")
+            lost.drop()
+            scenario.wait_for_event("NodeFenced", ": level 2 ", "level 1, device 1 (/bin/false)", timeout=40)
+            until(lambda: other.processes(SERVER_PROCESS), 20, "the programs elsewhere")
+        finally:
+            stage.cluster.hasys("delete", "fencing", scenario.active)
+    assert (overlaps, outlets) == ([False], {"a": True, "b": True})
+    scenario.wait_for_event("FenceStarted", "/bin/false, then ")

@@ -20,7 +20,7 @@ pytestmark = proves("A27")
 TIMING = PROFILES["default"]
 LOST_AT = 50.0 + TIMING.suspicion_timeout
 FENCING = Fencing("fence_dummy", delay=5.0)
-OP = Operation("fence-n1-1", OperationType.FENCE, node="n1", executor="n2", timeout=60.0, since=LOST_AT + 5.0)
+OP = Operation("fence-n1-1", OperationType.FENCE, node="n1", executor="n2", timeout=360.0, since=LOST_AT + 5.0)
 IN_PROGRESS = replace(FENCING, record=FencingRecord("fence-n1-1"))
 RUNNING = OperationRecord(OperationState.RUNNING)
 

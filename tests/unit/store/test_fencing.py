@@ -48,7 +48,7 @@ def test_fence_request_creates_operation_with_fencing_spec(log: CommandLog) -> N
     stored = operation(log)
     assert fencing(log).status.operation == stored.metadata.name
     parsed = operation_of(stored, 0.0)
-    assert (parsed.type.value, parsed.node, parsed.executor, parsed.timeout) == ("Fence", "n1", "n2", 7.0)
+    assert (parsed.type.value, parsed.node, parsed.executor, parsed.timeout) == ("Fence", "n1", "n2", 6 * 7.0)
     assert stored.spec.fencing.agent == "fence_dummy"
     assert parsed.record.state is OperationState.PENDING
 

@@ -1,0 +1,63 @@
+"""The levels and devices of a Fencing, and the time that fencing can take. A single agent counts as one level."""
+
+from __future__ import annotations
+
+from hasys.api.schema.protobuf_time_conversion import duration, duration_field_seconds, seconds
+from hasys.model.coded_messages import join_texts, msg
+from hasys.v1 import objects_pb2 as pb
+
+MAX_ATTEMPTS = 3
+"""The number of rounds, each of which tries every level once."""
+RETRY_SECONDS = 2.0
+"""The delay between two rounds."""
+POWER_OFF_SECONDS = 3.0
+"""The time for which all devices of a level stay off in a reboot, so that the power supplies discharge."""
+POWER_ON_ATTEMPTS = 2
+"""The number of attempts to switch a device on again."""
+
+Level = list[pb.FencingDevice]
+
+
+def levels_of(spec: pb.FencingSpec) -> list[Level]:
+    """Return copies of the devices of each level, each with its effective timeout."""
+    single = pb.FencingDevice(agent=spec.agent, options=spec.options, secret_file=spec.secret_file)
+    levels = [list(level.devices) for level in spec.levels] or [[single]]
+    return [[_with_timeout(device, duration_field_seconds(spec, "timeout")) for device in level] for level in levels]
+
+
+def _with_timeout(device: pb.FencingDevice, default: float) -> pb.FencingDevice:
+    result = pb.FencingDevice()
+    result.CopyFrom(device)
+    if not device.HasField("timeout"):
+        result.timeout.CopyFrom(duration(default))
+    return result
+
+
+def describe_agents(spec: pb.FencingSpec) -> str:
+    """Return the agents in the order in which they are tried, such as "fence_ipmilan, then fence_apc + fence_apc"."""
+    first, *others = (" + ".join(device.agent for device in level) for level in levels_of(spec))
+    return join_texts(", ", [first, *(msg("fence_levels.then", "then {agents}", agents=agents) for agents in others)])
+
+
+def describe_device(level: int, number: int, agent: str) -> str:
+    """Return the name of a device for messages. Levels and devices count from 1."""
+    return msg(
+        "fence_levels.device", "level {level}, device {number} ({agent})", level=level, number=number, agent=agent
+    )
+
+
+def max_fence_seconds(spec: pb.FencingSpec) -> float:
+    """Return the longest time that fencing can take, which is if every run of an agent times out."""
+    if not spec.levels:
+        return MAX_ATTEMPTS * 2 * duration_field_seconds(spec, "timeout")
+    round_seconds = RETRY_SECONDS
+    for level in levels_of(spec):
+        runs = 3 + POWER_ON_ATTEMPTS * (len(level) > 1)  # The metadata, the action and the status, and then "on".
+        round_seconds += POWER_OFF_SECONDS + runs * sum(seconds(device.timeout) for device in level)
+    return MAX_ATTEMPTS * round_seconds
+
+
+def min_useful_wait_seconds(spec: pb.FencingSpec) -> float:
+    """Return the time from the loss of a node until every device has had one timeout to respond."""
+    timeouts = (seconds(device.timeout) for level in levels_of(spec) for device in level)
+    return duration_field_seconds(spec, "delay") + sum(timeouts)
