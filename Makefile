@@ -5,7 +5,7 @@ BIN    := $(VENV)/bin
 APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount util-linux nftables libnftables1 iproute2 \
 	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
 	pgbackrest pgbouncer bird2 frr \
-	bind9-dnsutils etcd-server etcd-client fence-agents resource-agents
+	bind9-dnsutils etcd-server etcd-client fence-agents resource-agents redis-server
 PACEMAKER := pacemaker pacemaker-cli-utils pacemaker-resource-agents corosync crmsh dbus
 POSTGRESQL_VERSIONS := 13 14 15 16 17 18
 STAMP  := $(VENV)/.installed
@@ -60,6 +60,7 @@ SUITES := deep long matrix-etcd databases shares arbiter monitoring modules sdk 
 	selinux \
 	wine lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
 	oldkernel \
+	promotable \
 	host-networks sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips old-systems
 # The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
 ARGS_lifecycle         := --minutes 4
@@ -179,6 +180,10 @@ adoption: $(STAMP)  ## suite: repeated and interrupted adoptions from keepalived
 	@sh tools/debian.sh $(PACEMAKER)
 	@HASYS_TIMES=$(or $(TIMES),20) $(BIN)/pytest -q -s tests/e2e/adoption $(ARGS)
 
+promotable: $(STAMP)  ## suite: random faults of a promotable Redis and MariaDB while a client writes (root, long); TIMES=20 SEED=1
+	@sh tools/debian.sh resource-agents redis-server mariadb-server bc
+	@HASYS_TIMES=$(or $(TIMES),20) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/promotable $(ARGS)
+
 shares: $(STAMP)  ## suite: NFS and Samba clients while their share moves to another node (root)
 	@sh tools/debian.sh samba smbclient nfs-ganesha nfs-ganesha-vfs rpcbind libnfs13
 	@$(BIN)/pytest -q tests/e2e/shares
@@ -224,7 +229,7 @@ postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL repl
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
-OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter arm64 browser databases host_networks install manual modules monitoring old_systems oldkernel packages sdk shares vm windows)
+OWN_TARGET := $(addprefix tests/e2e/,ansible arbiter arm64 browser databases host_networks install manual modules monitoring old_systems oldkernel packages promotable sdk shares vm windows)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)
@@ -240,7 +245,7 @@ overload: $(STAMP)  ## suite: the tests that saturate this machine or need it id
 	@$(BIN)/pytest -q -m exclusive $(KERNELS)
 
 deep: $(STAMP)  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
-	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server $(PACEMAKER)
+	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server bc $(PACEMAKER)
 	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 

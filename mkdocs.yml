@@ -104,6 +104,7 @@ nav:
           - guides/postgresql-two-nodes.md
           - guides/kvm.md
           - guides/ocf.md
+          - guides/ocf-promotable.md
           - guides/windows-applications.md
           - guides/red-hat.md
           - guides/directories.md
@@ -286,6 +287,7 @@ nav:
           - development/decisions/0068-windows.md
           - development/decisions/0069-adoption.md
           - development/decisions/0070-ocf-resources.md
+          - development/decisions/0071-promotable-resources.md
           - development/decisions/0072-placement-rules-and-fencing-levels.md
           - development/decisions/0073-adoption-from-patroni.md
   - 한국어:

@@ -21,6 +21,7 @@ from hasys.model.network_faults import InterfaceFault, InterfaceLossPolicy
 from hasys.model.operation_requests import Operation as Operation
 from hasys.model.operation_requests import OperationType as OperationType
 from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
+from hasys.model.promotion_record import PromotionRecord
 from hasys.model.timing import Timing
 
 
@@ -350,6 +351,8 @@ class Group:
     seen: GroupObservation = field(default_factory=GroupObservation)
     replicas: Mapping[str, Mapping[str, DatabaseReplica]] = field(default_factory=dict)
     """The PostgreSQL replicas, by resource name and then by node."""
+    promotions: Mapping[str, PromotionRecord] = field(default_factory=dict)
+    """The records of the promotable resources, by resource name."""
     differences: Mapping[str, str] = field(default_factory=dict)
     """A summary for each node whose differences from ``compared_with`` would break the service.
 

@@ -531,6 +531,28 @@ _REASONS = (
         advice="Fix the problem in the message. The replica catches up automatically.",
     ),
     EventReason(
+        "InstanceJoined", N, "{resource} on {node} follows the primary on {cause}",
+        meaning="The instance of a promotable OCF resource replicates from the primary, and can be promoted if its "
+        "resource agent allows that.",
+    ),
+    EventReason(
+        "InstanceDropped", W, "{resource} on {cause} no longer follows the primary on {node}",
+        meaning="The instance of a promotable OCF resource was lost or did not follow a new primary, so the group "
+        "cannot move to its node.",
+        advice="The instance restarts and follows the primary again when its node is available.",
+    ),
+    EventReason(
+        "InstanceFailed", W, "the instance of {resource} on {node} failed: {cause}",
+        meaning="An unpromoted instance of a promotable OCF resource did not start, or failed its monitor action.",
+        advice="Fix the problem in the message. hasys keeps restarting the instance while there is a primary.",
+    ),
+    EventReason(
+        "AgentCommandRefused", W, "the resource agent of {resource} on {node} was refused a command: {cause}",
+        meaning="The agent of a promotable OCF resource called a command of Pacemaker in a way that hasys does not "
+        "support, or exceeded the limits on attributes.",
+        advice="Compare the call with the commands in 'hasys docs ocf-promotable'. The agent may not work with hasys.",
+    ),
+    EventReason(
         "PoolerResumed", N, "{resource} on {node}: {cause}",
         meaning="A pooler held new transactions while the primary moved or restarted, and now forwards them again.",
         measures="how long the transactions were held",

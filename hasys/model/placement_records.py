@@ -272,6 +272,8 @@ class GroupRecord:
     """The target node of an upcoming planned move (:mod:`hasys.placement.pre_switchover_sync`), or empty."""
     destination_until: int = 0
     """The time at which the destination expires, in seconds since 1970."""
+    loss_accepted_epoch: int = 0
+    """The epoch in which the assigned node may promote its instances of promotable resources, whatever they lack."""
 
     def outdated_reason(self, node: str, ignored: Collection[str] = ()) -> str:
         """Return why the data on ``node`` may lack acknowledged writes, or "" if it is complete.

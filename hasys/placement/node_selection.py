@@ -19,6 +19,7 @@ from hasys.placement import (
     group_rules,
     maintenance,
     network_fault_failover,
+    promotable_eligibility,
 )
 from hasys.placement.node_conditions import condition_of, is_manual_only_target
 
@@ -46,6 +47,7 @@ def find_node_obstacle(node: str, group: Group, view: ClusterView) -> str:
     return (
         _explain_outdated_database(node, group, view)
         or directory_replica_eligibility.find_obstacle(node, group, view)
+        or promotable_eligibility.find_obstacle(node, group)
         or find_unmet_precondition(node, group)
         or _explain_lost_dependency(group, view)
     )
@@ -115,7 +117,7 @@ def _find_replica_fault(node: str, group: Group) -> str:
             and replica.state == "Broken"
         ):
             return concat(name, ": ", replica.message or replica.state)
-    return ""
+    return promotable_eligibility.find_fault(node, group)
 
 
 def find_unmet_precondition(node: str, group: Group) -> str:
@@ -178,6 +180,7 @@ def _ranking(group: Group, view: ClusterView, *, looks_ahead: bool = True) -> Ca
             not is_preferred,
             fault,
             *_rank_by_rules(node, group, view),
+            *promotable_eligibility.rank(node, group),
         )
 
     return rank

@@ -27,6 +27,7 @@ from hasys.placement import (
     network_fault_failover,
     node_selection,
     pre_switchover_sync,
+    promotable_eligibility,
     rolling_restart,
     rule_enforcement,
     scheduled_operations,
@@ -376,7 +377,8 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
         )
     incomplete = directory_replica_eligibility.explain_missing_writes(op.node, group, builder.view)
     loss = database_eligibility.explain_possible_loss(op.node, group, builder.view)
-    outdated = join_texts("; ", filter(None, (loss, incomplete)))
+    unpromotable = promotable_eligibility.find_obstacle(op.node, group)
+    outdated = join_texts("; ", filter(None, (loss, incomplete, unpromotable)))
     if outdated and not op.accept_loss:
         return msg(
             "placement.needs_accept_loss",
@@ -415,6 +417,9 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
         )
         builder.set_group_record(op.group, replace(group.record, copies=replica_records, directories=new_set))
         builder.add_group_event(op.group, "CommitsGivenUp", actor=op.actor, node=op.node, cause=outdated)
+    if op.accept_loss and group.promotions:
+        record = builder.groups[op.group].record
+        builder.set_group_record(op.group, replace(record, loss_accepted_epoch=group.assignment.epoch + 1))
     return _begin_move(builder, op, op.node, revoke=True)
 
 

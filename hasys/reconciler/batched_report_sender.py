@@ -30,8 +30,8 @@ MAX_EVENTS = 500
 """The number of events that are buffered while no server is reachable. The oldest are dropped first."""
 MAX_BATCH_SIZE = 200
 """The maximum number of statuses, and separately of events, in one report."""
-RATE_LIMITED_REASONS = frozenset({"DriftRepaired", "ForeignAddressRemoved"})
-"""The reasons of events that would repeat forever if another program undid each repair."""
+RATE_LIMITED_REASONS = frozenset({"DriftRepaired", "ForeignAddressRemoved", "InstanceFailed"})
+"""The reasons of events that would repeat forever if another program undid each repair, or each restart failed."""
 RATE_LIMIT_EVENTS, RATE_LIMIT_SECONDS = 5, 600.0
 """The rate limit per reason and resource, which keeps these events from displacing all others."""
 ReportedStatus = pb.ResourceStatus | mpb.MonitorResult

@@ -22,6 +22,7 @@ from hasys.model import cluster_level
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import instance_name
 from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.resources.application.cgroup import REPLICAS_DIR
 from hasys.resources.registry import implementation_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -122,6 +123,9 @@ class FactReporter:
                 total += Requirements(managed_paths=(kind.mount_point(resource),), shares_files=True)
             elif kind.claims is not None and (path := kind.claims(resource).get("path")):
                 total += Requirements(managed_paths=(path,))
+            if getattr(resource.spec, "promotable", False):  # The unpromoted instance listens on the same ports.
+                replicas = f"{self._groups_cgroup.rpartition('/')[0]}/{REPLICAS_DIR}"
+                total += Requirements(cgroups=(f"{replicas}/{name}/{resource.metadata.name}",))
             total += implementation_of(resource).requirements(resource)
         for _, monitor in sorted(self._cache.monitors(name).items()):
             if monitor.spec.HasField("script"):

@@ -70,6 +70,7 @@ from hasys.reconciler.replicas.database_requests import handle_database_request
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.interfaces import CompositeReplicaManager
+from hasys.reconciler.replicas.ocf_promotable import PromotableInstanceManager
 from hasys.reconciler.replicas.postgresql import PostgresReplicaManager, make_replica_factory
 from hasys.reconciler.replicas.rebuild import rebuild_replicas
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
@@ -319,6 +320,9 @@ class Agent:
                 self.standby_sender.schedule_send,
             )
         )
+        self._instances = PromotableInstanceManager(
+            config, self.cache, store, self.reporter, tasks, base_cgroup, records, self._outputs
+        )
         self.connections = ConnectionSync(
             config.name,
             config.me.addresses,
@@ -386,10 +390,11 @@ class Agent:
                 get_dns_target=partial(find_dns_target, self.cache, config.name),
                 get_netbios_address=partial(find_netbios_address, self.cache, config.name),
                 get_pooler_environment=partial(build_pooler_environment, self.cache, config.name, databases),
+                get_instance=self._instances.get_or_create_instance,
                 bgp=self.networks.bgp,
                 migration_tunnels=TunnelService(config, self.cache, self._groups, tasks, directories.accept_migrations),
             ).create,
-            replicas=CompositeReplicaManager((databases, directories)),
+            replicas=CompositeReplicaManager((databases, directories, self._instances)),
             tasks=tasks,
             wake=self.queue.wake,
             on_group_start=self._drills.abort_for_group_start,
@@ -493,6 +498,7 @@ class Agent:
             if not is_first_sync:
                 self._reannounce_released_addresses(batch.events)
             affected = self.cache.apply(batch)
+            self._instances.on_cache_changed()
             self.connections.on_cache_changed()
             members_changed = any(obj.WhichOneof("kind") in ("node", "fencing", "cluster") for obj, _ in batch.changes)
             if affected or members_changed:
@@ -512,6 +518,7 @@ class Agent:
                         self.guard.groups_with_fence_plans()
                         | self._groups_with_cgroups()
                         | self._databases.resume_tracking_replicas(previous)
+                        | self._instances.resume_tracking_instances()
                     )
                     previous.clear()  # Free the memory, which this task would otherwise keep.
                     log.info("store: received %d group(s)", len(self.cache.groups))

@@ -31,6 +31,7 @@ MAX_MESSAGE_CHARS = 1_024
 """The length to which the leader truncates a reported message."""
 
 POLICY_TIMEOUT_SECONDS = 3.0
+PROMOTION_TIMEOUT_SECONDS = 3.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,6 +159,11 @@ class StoreClient:
     ) -> api_pb2.ChangeCopySetResponse:
         """Request a change to the in-sync set of a group's directories. Raises ``HasysError``."""
         return await self._client.change_copy_set(request, timeout=timeout)
+
+    async def change_promotion(self, request: api_pb2.ChangePromotionRequest) -> api_pb2.ChangePromotionResponse:
+        """Request a change to the shared state of a promotable resource. Raises ``HasysError``."""
+        path, response_type = "/hasys.v1.Resources/ChangePromotion", api_pb2.ChangePromotionResponse
+        return await self._client.call(path, request, response_type, PROMOTION_TIMEOUT_SECONDS, changes=True)
 
     async def confirm_policy_step(self, request: api_pb2.ConfirmPolicyStepRequest) -> None:
         """Report this node's progress in a policy change. Raises ``HasysError``."""

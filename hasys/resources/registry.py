@@ -20,6 +20,7 @@ from hasys.resources.kind_registration import Implementation
 from hasys.resources.load_balancer.driver import ServerCheck
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
 from hasys.resources.netbios_name.responder import NameAddress
+from hasys.resources.ocf_promotable.instance import Instance
 from hasys.resources.pooler.interfaces import PoolerEnvironment
 from hasys.resources.postgresql.driver import ReplicaHandle
 from hasys.resources.replicated_directory.driver import WorkerHandle as Worker
@@ -125,6 +126,8 @@ class DriverFactory:
     """Return the virtual IP to which a NetBIOS name resolves on this node, or None if there is none."""
     get_pooler_environment: Callable[[pb.Pooler], PoolerEnvironment] = lambda pooler: PoolerEnvironment()
     """Return this node's view of a pooler's database and addresses."""
+    get_instance: Callable[[pb.OcfResource], Instance] | None = None
+    """Return this node's instance of a promotable resource."""
     bgp: BgpStatus | None = None
     migration_tunnels: MigrationTunnels | None = None
 

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import ref_of, unwrap
+from hasys.api.schema.promotion import forget_primary
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
@@ -223,6 +224,8 @@ def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool,
             obj.cluster.status.ClearField("heir")
         elif obj.HasField("replicated_directory") and outdated:
             obj.replicated_directory.status.ClearField("copies")
+        elif obj.ocf_resource.spec.promotable and not keep_replicas:
+            forget_primary(obj.ocf_resource.status)
         elif obj.HasField("node"):
             obj.node.status.fence_confirmed = False
             obj.node.status.ClearField("fence_boot_id")

@@ -126,7 +126,7 @@ def _write_group(record: placement_records.GroupRecord, status: pb.GroupStatus, 
     directories = in_sync_set_message(record.directories) if record.directories.generation else None
     changed = {
         "phase": record.phase.value, "assignment": assignment, "failures": failures, "copies": copies,
-        "directories": directories,
+        "directories": directories, "loss_accepted_epoch": record.loss_accepted_epoch or None,
     }  # fmt: skip
     until = Timestamp(seconds=record.paused_until) if record.paused_until else None
     values = _field_values(record) | changed | {"paused_until": until}

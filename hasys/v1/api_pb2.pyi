@@ -1782,6 +1782,77 @@ class ChangeCopySetResponse(_message.Message):
 Global___ChangeCopySetResponse: _TypeAlias = ChangeCopySetResponse  # noqa: Y015
 
 @_typing.final
+class ChangePromotionRequest(_message.Message):
+    """Carries the new shared state of a promotable OcfResource."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_FIELD_NUMBER: _builtins.int
+    GROUP_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    UID_FIELD_NUMBER: _builtins.int
+    EPOCH_FIELD_NUMBER: _builtins.int
+    PROMOTION_FIELD_NUMBER: _builtins.int
+    node: _builtins.str
+    group: _builtins.str
+    name: _builtins.str
+    """The name of the OcfResource."""
+    uid: _builtins.str
+    """Its UID."""
+    epoch: _builtins.int
+    """The group's epoch on that node. Only a new term needs it."""
+    @_builtins.property
+    def promotion(self) -> _objects_pb2.Promotion:
+        """The new state, with the revision of the state that it replaces."""
+
+    def __init__(
+        self,
+        *,
+        node: _builtins.str = ...,
+        group: _builtins.str = ...,
+        name: _builtins.str = ...,
+        uid: _builtins.str = ...,
+        epoch: _builtins.int = ...,
+        promotion: _objects_pb2.Promotion | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["promotion", b"promotion"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["epoch", b"epoch", "group", b"group", "name", b"name", "node", b"node", "promotion", b"promotion", "uid", b"uid"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ChangePromotionRequest: _TypeAlias = ChangePromotionRequest  # noqa: Y015
+
+@_typing.final
+class ChangePromotionResponse(_message.Message):
+    """Returns the shared state of a promotable OcfResource after a requested change."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CHANGED_FIELD_NUMBER: _builtins.int
+    PROMOTION_FIELD_NUMBER: _builtins.int
+    RESOURCE_VERSION_FIELD_NUMBER: _builtins.int
+    changed: _builtins.bool
+    """False if the request was based on an older revision."""
+    resource_version: _builtins.int
+    @_builtins.property
+    def promotion(self) -> _objects_pb2.Promotion: ...
+    def __init__(
+        self,
+        *,
+        changed: _builtins.bool = ...,
+        promotion: _objects_pb2.Promotion | None = ...,
+        resource_version: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["promotion", b"promotion"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changed", b"changed", "promotion", b"promotion", "resource_version", b"resource_version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ChangePromotionResponse: _TypeAlias = ChangePromotionResponse  # noqa: Y015
+
+@_typing.final
 class SaveFileRequest(_message.Message):
     """Carries the edited content of a ConfigFile."""
 

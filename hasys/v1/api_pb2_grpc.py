@@ -76,6 +76,11 @@ class ResourcesStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.ChangeCopySetRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.ChangeCopySetResponse.FromString,
                 _registered_method=True)
+        self.ChangePromotion = channel.unary_unary(
+                '/hasys.v1.Resources/ChangePromotion',
+                request_serializer=hasys_dot_v1_dot_api__pb2.ChangePromotionRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.ChangePromotionResponse.FromString,
+                _registered_method=True)
         self.ConfirmPolicyStep = channel.unary_unary(
                 '/hasys.v1.Resources/ConfirmPolicyStep',
                 request_serializer=hasys_dot_v1_dot_api__pb2.ConfirmPolicyStepRequest.SerializeToString,
@@ -148,6 +153,13 @@ class ResourcesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ChangePromotion(self, request, context):
+        """Replaces the state that the instances of a promotable OcfResource share. Agents call this.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ConfirmPolicyStep(self, request, context):
         """Reports whether a node has completed a step of a policy change. Agents call this.
         """
@@ -204,6 +216,11 @@ def add_ResourcesServicer_to_server(servicer, server):
                     servicer.ChangeCopySet,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.ChangeCopySetRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.ChangeCopySetResponse.SerializeToString,
+            ),
+            'ChangePromotion': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangePromotion,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.ChangePromotionRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.ChangePromotionResponse.SerializeToString,
             ),
             'ConfirmPolicyStep': grpc.unary_unary_rpc_method_handler(
                     servicer.ConfirmPolicyStep,
@@ -433,6 +450,33 @@ class Resources:
             '/hasys.v1.Resources/ChangeCopySet',
             hasys_dot_v1_dot_api__pb2.ChangeCopySetRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.ChangeCopySetResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ChangePromotion(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Resources/ChangePromotion',
+            hasys_dot_v1_dot_api__pb2.ChangePromotionRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.ChangePromotionResponse.FromString,
             options,
             channel_credentials,
             insecure,

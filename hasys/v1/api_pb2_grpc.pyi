@@ -50,6 +50,8 @@ class ResourcesStub:
     """Changes which replicas of a database may take over. The node that runs the group calls this."""
     ChangeCopySet: _grpc.UnaryUnaryMultiCallable[_api_pb2.ChangeCopySetRequest, _api_pb2.ChangeCopySetResponse]
     """Changes the in-sync set of a group's directories. The primary calls this, or a node that is becoming the primary."""
+    ChangePromotion: _grpc.UnaryUnaryMultiCallable[_api_pb2.ChangePromotionRequest, _api_pb2.ChangePromotionResponse]
+    """Replaces the state that the instances of a promotable OcfResource share. Agents call this."""
     ConfirmPolicyStep: _grpc.UnaryUnaryMultiCallable[_api_pb2.ConfirmPolicyStepRequest, _api_pb2.ConfirmPolicyStepResponse]
     """Reports whether a node has completed a step of a policy change. Agents call this."""
     SaveFile: _grpc.UnaryUnaryMultiCallable[_api_pb2.SaveFileRequest, _api_pb2.SaveFileResponse]
@@ -76,6 +78,8 @@ class ResourcesAsyncStub(ResourcesStub):
     """Changes which replicas of a database may take over. The node that runs the group calls this."""
     ChangeCopySet: _aio.UnaryUnaryMultiCallable[_api_pb2.ChangeCopySetRequest, _api_pb2.ChangeCopySetResponse]  # type: ignore[assignment]
     """Changes the in-sync set of a group's directories. The primary calls this, or a node that is becoming the primary."""
+    ChangePromotion: _aio.UnaryUnaryMultiCallable[_api_pb2.ChangePromotionRequest, _api_pb2.ChangePromotionResponse]  # type: ignore[assignment]
+    """Replaces the state that the instances of a promotable OcfResource share. Agents call this."""
     ConfirmPolicyStep: _aio.UnaryUnaryMultiCallable[_api_pb2.ConfirmPolicyStepRequest, _api_pb2.ConfirmPolicyStepResponse]  # type: ignore[assignment]
     """Reports whether a node has completed a step of a policy change. Agents call this."""
     SaveFile: _aio.UnaryUnaryMultiCallable[_api_pb2.SaveFileRequest, _api_pb2.SaveFileResponse]  # type: ignore[assignment]
@@ -147,6 +151,14 @@ class ResourcesServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_api_pb2.ChangeCopySetResponse, _abc.Awaitable[_api_pb2.ChangeCopySetResponse]]:
         """Changes the in-sync set of a group's directories. The primary calls this, or a node that is becoming the primary."""
+
+    @_abc_1.abstractmethod
+    def ChangePromotion(
+        self,
+        request: _api_pb2.ChangePromotionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.ChangePromotionResponse, _abc.Awaitable[_api_pb2.ChangePromotionResponse]]:
+        """Replaces the state that the instances of a promotable OcfResource share. Agents call this."""
 
     @_abc_1.abstractmethod
     def ConfirmPolicyStep(

@@ -990,6 +990,7 @@ class GroupStatus(_message.Message):
     DESTINATION_FIELD_NUMBER: _builtins.int
     DESTINATION_UNTIL_FIELD_NUMBER: _builtins.int
     ADOPTION_FIELD_NUMBER: _builtins.int
+    LOSS_ACCEPTED_EPOCH_FIELD_NUMBER: _builtins.int
     COMPARISON_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     phase: _builtins.str
@@ -1019,6 +1020,8 @@ class GroupStatus(_message.Message):
     """The target node of an upcoming planned move. Its replicas are brought in sync first."""
     destination_until: _builtins.int
     """When the destination expires, in seconds since 1970."""
+    loss_accepted_epoch: _builtins.int
+    """The epoch in which an operator gave up the data of a promotable OcfResource on the other nodes. From cluster level 26."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -1084,14 +1087,17 @@ class GroupStatus(_message.Message):
         destination: _builtins.str = ...,
         destination_until: _builtins.int = ...,
         adoption: Global___Adoption | None = ...,
+        loss_accepted_epoch: _builtins.int | None = ...,
         comparison: Global___Comparison | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "assignment", b"assignment", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "assignment", b"assignment", "comparison", b"comparison", "directories", b"directories", "drill", b"drill", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch", "adoption", b"adoption", "alone", b"alone", "assignment", b"assignment", "codes", b"codes", "comparison", b"comparison", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "loss_accepted_epoch", b"loss_accepted_epoch", "maintenance", b"maintenance", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "placement_wait", b"placement_wait", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__loss_accepted_epoch: _TypeAlias = _typing.Literal["loss_accepted_epoch"]  # noqa: Y015
+    _WhichOneofArgType__loss_accepted_epoch: _TypeAlias = _typing.Literal["_loss_accepted_epoch", b"_loss_accepted_epoch"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__loss_accepted_epoch) -> _WhichOneofReturnType__loss_accepted_epoch | None: ...
 
 Global___GroupStatus: _TypeAlias = GroupStatus  # noqa: Y015
 
@@ -1871,6 +1877,7 @@ class ResourceStatus(_message.Message):
     DEGRADED_FIELD_NUMBER: _builtins.int
     MOVE_BLOCKER_FIELD_NUMBER: _builtins.int
     PROBING_FIELD_NUMBER: _builtins.int
+    PROMOTION_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     epoch: _builtins.int
@@ -1906,6 +1913,10 @@ class ResourceStatus(_message.Message):
     def servers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """For a load balancer: why each server ("192.0.2.11:80") gets no new clients. The value is empty if it gets them."""
 
+    @_builtins.property
+    def promotion(self) -> Global___Promotion:
+        """For a promotable OcfResource. From cluster level 26."""
+
     def __init__(
         self,
         *,
@@ -1926,11 +1937,12 @@ class ResourceStatus(_message.Message):
         degraded: _builtins.bool = ...,
         move_blocker: _builtins.str = ...,
         probing: _builtins.bool | None = ...,
+        promotion: Global___Promotion | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "probing", b"probing", "since", b"since"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "probing", b"probing", "promotion", b"promotion", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "restarts", b"restarts", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "promotion", b"promotion", "restarts", b"restarts", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__probing: _TypeAlias = _typing.Literal["probing"]  # noqa: Y015
     _WhichOneofArgType__probing: _TypeAlias = _typing.Literal["_probing", b"_probing"]  # noqa: Y015
@@ -4663,6 +4675,267 @@ class OcfResourceSpec(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__promotable) -> _WhichOneofReturnType__promotable | None: ...
 
 Global___OcfResourceSpec: _TypeAlias = OcfResourceSpec  # noqa: Y015
+
+@_typing.final
+class Promotion(_message.Message):
+    """Holds the state that the instances of a promotable OcfResource share."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class InstancesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___PromotableInstance: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___PromotableInstance | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class PropertiesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    REVISION_FIELD_NUMBER: _builtins.int
+    TERM_FIELD_NUMBER: _builtins.int
+    PRIMARY_FIELD_NUMBER: _builtins.int
+    EPOCH_FIELD_NUMBER: _builtins.int
+    PROMOTED_FIELD_NUMBER: _builtins.int
+    CHOSEN_FIELD_NUMBER: _builtins.int
+    INSTANCES_FIELD_NUMBER: _builtins.int
+    PROPERTIES_FIELD_NUMBER: _builtins.int
+    NOTIFICATIONS_FIELD_NUMBER: _builtins.int
+    USES_SCORES_FIELD_NUMBER: _builtins.int
+    ELECTS_FIELD_NUMBER: _builtins.int
+    revision: _builtins.int
+    """Increases with each change."""
+    term: _builtins.int
+    """Increases whenever a node becomes the primary. 0 before the first start."""
+    primary: _builtins.str
+    """The node whose instance was promoted last. Empty if that is unknown."""
+    epoch: _builtins.int
+    """The group's epoch at that promotion. 0 before the first one."""
+    promoted: _builtins.bool
+    """The instances were notified of the promotion, and not yet of a demotion."""
+    chosen: _builtins.str
+    """The node that the resource agent chose instead of the assigned one."""
+    uses_scores: _builtins.bool
+    """The resource agent has set a promotion score at least once."""
+    elects: _builtins.bool
+    """The resource agent compares the nodes when there is no primary."""
+    @_builtins.property
+    def instances(self) -> _containers.MessageMap[_builtins.str, Global___PromotableInstance]:
+        """The instance on each node."""
+
+    @_builtins.property
+    def properties(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The cluster properties that the resource agent has set."""
+
+    @_builtins.property
+    def notifications(self) -> _containers.RepeatedCompositeFieldContainer[Global___PromotionNotification]:
+        """The most recent notifications, oldest first."""
+
+    def __init__(
+        self,
+        *,
+        revision: _builtins.int = ...,
+        term: _builtins.int = ...,
+        primary: _builtins.str = ...,
+        epoch: _builtins.int = ...,
+        promoted: _builtins.bool = ...,
+        chosen: _builtins.str = ...,
+        instances: _abc.Mapping[_builtins.str, Global___PromotableInstance] | None = ...,
+        properties: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        notifications: _abc.Iterable[Global___PromotionNotification] | None = ...,
+        uses_scores: _builtins.bool = ...,
+        elects: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "elects", b"elects", "epoch", b"epoch", "instances", b"instances", "notifications", b"notifications", "primary", b"primary", "promoted", b"promoted", "properties", b"properties", "revision", b"revision", "term", b"term", "uses_scores", b"uses_scores"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Promotion: _TypeAlias = Promotion  # noqa: Y015
+
+@_typing.final
+class PromotableInstance(_message.Message):
+    """Holds the shared state of the instance of a promotable OcfResource on one node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Data:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _DataEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[PromotableInstance._Data.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        Outdated: PromotableInstance._Data.ValueType  # 0
+        Current: PromotableInstance._Data.ValueType  # 1
+        Restarted: PromotableInstance._Data.ValueType  # 2
+
+    class Data(_Data, metaclass=_DataEnumTypeWrapper):
+        """Outdated: the instance may lack any amount of data. Current: it has run without interruption since it was the
+        primary or began to follow it. Restarted: it was current, but has only the data on its disk.
+        """
+
+    Outdated: PromotableInstance.Data.ValueType  # 0
+    Current: PromotableInstance.Data.ValueType  # 1
+    Restarted: PromotableInstance.Data.ValueType  # 2
+
+    @_typing.final
+    class RebootAttributesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class ForeverAttributesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    DATA_FIELD_NUMBER: _builtins.int
+    RUNNING_FIELD_NUMBER: _builtins.int
+    TERM_FIELD_NUMBER: _builtins.int
+    HANDLED_FIELD_NUMBER: _builtins.int
+    BALLOT_FIELD_NUMBER: _builtins.int
+    REBOOT_ATTRIBUTES_FIELD_NUMBER: _builtins.int
+    FOREVER_ATTRIBUTES_FIELD_NUMBER: _builtins.int
+    data: Global___PromotableInstance.Data.ValueType
+    running: _builtins.bool
+    """The instance has started, and receives notifications."""
+    term: _builtins.int
+    """The term of the primary that the instance follows."""
+    handled: _builtins.int
+    """The sequence number of the last notification that the instance has handled."""
+    ballot: _builtins.str
+    """A digest of the attributes that the instance set in the last election."""
+    @_builtins.property
+    def reboot_attributes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The node attributes that end with a reboot or the loss of the node."""
+
+    @_builtins.property
+    def forever_attributes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The permanent node attributes."""
+
+    def __init__(
+        self,
+        *,
+        data: Global___PromotableInstance.Data.ValueType = ...,
+        running: _builtins.bool = ...,
+        term: _builtins.int = ...,
+        handled: _builtins.int = ...,
+        ballot: _builtins.str = ...,
+        reboot_attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        forever_attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ballot", b"ballot", "data", b"data", "forever_attributes", b"forever_attributes", "handled", b"handled", "reboot_attributes", b"reboot_attributes", "running", b"running", "term", b"term"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PromotableInstance: _TypeAlias = PromotableInstance  # noqa: Y015
+
+@_typing.final
+class PromotionNotification(_message.Message):
+    """Announces an action on one instance of a promotable OcfResource to all instances."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SEQUENCE_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    TYPE_FIELD_NUMBER: _builtins.int
+    OPERATION_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    PROMOTED_FIELD_NUMBER: _builtins.int
+    TERM_FIELD_NUMBER: _builtins.int
+    sequence: _builtins.int
+    id: _builtins.str
+    """Keeps a repeated request from adding the notification twice."""
+    type: _builtins.str
+    """pre | post"""
+    operation: _builtins.str
+    """start | stop | promote | demote | elect"""
+    node: _builtins.str
+    """The node of the action."""
+    promoted: _builtins.str
+    """The node whose instance counts as promoted, or empty."""
+    term: _builtins.int
+    def __init__(
+        self,
+        *,
+        sequence: _builtins.int = ...,
+        id: _builtins.str = ...,
+        type: _builtins.str = ...,
+        operation: _builtins.str = ...,
+        node: _builtins.str = ...,
+        promoted: _builtins.str = ...,
+        term: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "node", b"node", "operation", b"operation", "promoted", b"promoted", "sequence", b"sequence", "term", b"term", "type", b"type"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PromotionNotification: _TypeAlias = PromotionNotification  # noqa: Y015
 
 @_typing.final
 class OcfTimeouts(_message.Message):

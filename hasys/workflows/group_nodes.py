@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Resource, resource_kind, unwrap_resource, wrap
+from hasys.api.schema.promotion import record_of
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.config.member_conversion import member_from_proto
@@ -238,6 +239,9 @@ def _current_replicas(group: pb.Group, resource: Resource) -> list[str] | None:
         holders = sorted(status.directories.members, key=lambda node: node != status.directories.writer)
         if not resource.status.copies:  # It was added to a running group, and is replicated only from the next start.
             holders = holders[:1]
+    elif getattr(resource.spec, "promotable", False):
+        promotion = record_of(resource.status.promotion)
+        holders = sorted(promotion.successors or {promotion.primary}, key=lambda node: node != promotion.primary)
     elif resource_kind(resource).has_replicas:
         holders = []
     else:

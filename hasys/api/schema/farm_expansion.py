@@ -86,6 +86,8 @@ def check_instance_limit(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator
 def check_resource_fits_mode(member: Resource, group: pb.Group) -> Iterator[Problem]:
     """Yield the problems of a resource that does not fit its group's mode."""
     obstacle, name = resource_kind(member).farm_obstacle, group.metadata.name
+    if getattr(member.spec, "promotable", False):
+        obstacle = msg("validation.farm_promotable", "a promotable resource has only one primary")
     if group.spec.mode != pb.GroupSpec.Farm:
         if isinstance(member, pb.VirtualIP) and member.spec.HasField("way_in"):
             yield (

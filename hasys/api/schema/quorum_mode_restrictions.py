@@ -29,6 +29,10 @@ _DATABASE_NEEDS_WITNESS = msg(
     "two members cannot record which replica is current while one is unreachable: add a witness, or run "
     "'hasys policy set safe'",
 )
+_PROMOTABLE_NEEDS_WITNESS = msg(
+    "validation.promotable_needs_witness",
+    "two members cannot record which instance is current while one is unreachable: add a witness",
+)
 _ONLY_SYNCHRONOUS = msg(
     "validation.two_nodes_only_synchronous",
     "two nodes without a witness support only Synchronous, because the other modes need a majority to fail over",
@@ -64,6 +68,8 @@ def check_two_node_replication(
                 yield Fault(ref_of(obj), "kind", obstacle)
             elif obj.postgresql.spec.replication != pb.PostgreSQLSpec.Synchronous:
                 yield Fault(ref_of(obj), "spec.replication", _ONLY_SYNCHRONOUS)
+        elif obj.ocf_resource.spec.promotable:
+            yield Fault(ref_of(obj), "spec.promotable", _PROMOTABLE_NEEDS_WITNESS)
         elif policy == _ALONE_ALLOWED and lacks_consent:
             yield Fault(ref_of(obj), "spec.bothMayWrite", _BOTH_MAY_WRITE_REQUIRED)
         elif policy not in ("", _SAFE) and obj.group.spec.placement.apart_from:

@@ -39,8 +39,9 @@ DATABASE_STATES = (
     "Stopped", "Crashed", "Copying", "Rewinding", "Starting", "Following", "InStep", "Promoting", "Primary", "Broken",
 )  # fmt: skip
 DIRECTORY_STATES = ("Receiving", "Beginning", "Writing", "Broken")
-ReplicatedResource = pb.PostgreSQL | pb.ReplicatedDirectory
-"""The kinds of resource that have a replica on each node, about which each node reports."""
+INSTANCE_STATES = ("Stopped", "Starting", "Unpromoted", "Following", "Promoting", "Primary", "Broken")
+ReplicatedResource = pb.PostgreSQL | pb.ReplicatedDirectory | pb.OcfResource
+"""The kinds of resource that can have a replica on each node, about which each node reports."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,7 +226,7 @@ def _replica_status_refusal(
     replicated = _as_replicated(old)
     if replicated is None:
         return "does not exist"
-    states = DATABASE_STATES if isinstance(replicated, pb.PostgreSQL) else DIRECTORY_STATES
+    states = {pb.PostgreSQL: DATABASE_STATES, pb.OcfResource: INSTANCE_STATES}.get(type(replicated), DIRECTORY_STATES)
     if status.state not in states:
         return f"state {status.state[:40]!r} is not one of {', '.join(states)}"
     return (
@@ -324,4 +325,7 @@ def _with_status_if_changed(old: pb.Object, status: pb.ResourceStatus) -> pb.Obj
     _sanitize_reported_messages(member.status, new)
     for node, replica_status in before.status.copies.items():
         member.status.copies[node].CopyFrom(replica_status)
+    member.status.ClearField("promotion")
+    if before.status.HasField("promotion"):
+        member.status.promotion.CopyFrom(before.status.promotion)
     return None if new == old else new

@@ -105,6 +105,9 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Resources/ChangeCopySet", ""): _admin_rule(
         msg("permission.change_replicas", "change replica records"), NodeAccess.ITSELF
     ),
+    ("Resources/ChangePromotion", ""): _admin_rule(
+        msg("permission.change_replicas", "change replica records"), NodeAccess.ITSELF
+    ),
     ("Resources/ConfirmPolicyStep", ""): _admin_rule(msg("permission.report", "report status"), NodeAccess.ITSELF),
     ("Resources/SaveFile", ""): _admin_rule(msg("permission.save_files", "save files"), NodeAccess.ITSELF),
     ("Adoptions/Begin", ""): _admin_rule(msg("permission.adopt", "adopt services")),

@@ -27,6 +27,7 @@ from hasys.api.server.config_file_edits import keep_stored_content, with_edited_
 from hasys.api.server.event_list import count_expired_after_cursor, select_events
 from hasys.api.server.in_sync_set_updates import check_peer_has_reported, plan_in_sync_set_change
 from hasys.api.server.major_version_updates import is_version_change, plan_version_change
+from hasys.api.server.promotion_updates import plan_promotion_change
 from hasys.api.server.replica_record_updates import plan_record_change, plan_record_replacement
 from hasys.api.server.report_transit_time import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
@@ -424,6 +425,20 @@ class ResourcesService:
             mutation, response = plan_in_sync_set_change(request, self._machine, self._policy)
             if mutation is not None:
                 await self._writer.write(call, [mutation], part=part)
+            return response
+
+        return await retry_write_on_errors(write, Conflict)
+
+    async def change_promotion(
+        self, request: api_pb2.ChangePromotionRequest, call: CallContext
+    ) -> api_pb2.ChangePromotionResponse:
+        """Replace the shared state of a promotable resource, unless it has changed in the meantime."""
+        call.caller.require_node(request.node, msg("permission.change_replicas", "change replica records"))
+
+        async def write(part: int) -> api_pb2.ChangePromotionResponse:
+            mutation, response = plan_promotion_change(request, self._machine)
+            if mutation is not None:
+                response.resource_version = await self._writer.write(call, [mutation], part=part)
             return response
 
         return await retry_write_on_errors(write, Conflict)

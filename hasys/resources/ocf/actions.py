@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -114,11 +114,13 @@ class ActionRunner:
         check_level: int | None = None,
         max_timeout: float | None = None,
         on_spawn: Callable[[Process], None] = lambda child: None,
+        extra_environment: Mapping[str, str] | None = None,
+        service_cgroup: Cgroup | None = None,
     ) -> ActionResult:
         """Run an action. Raise :class:`PermanentError` or :class:`TemporaryError` if it cannot be started.
 
         The processes that ``start`` and ``reload-agent`` leave belong to the service. Those of other actions are
-        killed. Cancellation kills the action.
+        killed, unless they run in a ``service_cgroup``. Cancellation kills the action.
         """
         spec, paths = self.resource.spec, self._paths
         timeout = action_timeout(spec, await self.load(), action)
@@ -133,15 +135,15 @@ class ActionRunner:
             meta={"on_node": paths.instance.node, **(_FARM_ATTRIBUTES if is_instance(paths.instance.group) else {})},
             command_directory=self._commands,
         )
+        environment |= extra_environment or {}
         command = CommandSpec(
             (str(agents.agent_path(spec.agent)), action), environment={**paths.environment(), **environment}
         )
-        is_service = action in ("start", "reload-agent")
+        is_service = action in ("start", "reload-agent") or service_cgroup is not None
+        cgroup = (service_cgroup or paths.cgroup) if is_service else paths.helper_cgroup
         await paths.helper_cgroup.destroy()  # An earlier agent may have left an action running.
         offset = output_files.file_size(self._drain_output())
-        child = await process.start(
-            command, paths.cgroup if is_service else paths.helper_cgroup, output_files.pipe_path(paths.output_file())
-        )
+        child = await process.start(command, cgroup, output_files.pipe_path(paths.output_file()))
         try:
             on_spawn(child)
             with anyio.move_on_after(timeout) as scope:

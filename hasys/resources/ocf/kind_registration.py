@@ -12,6 +12,7 @@ from hasys.ocf.agents import agent_path
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.kind_registration import SWITCHOVER_HINT, DrillSandbox, Implementation, PreflightContext
 from hasys.resources.ocf.driver import OcfDriver
+from hasys.resources.ocf_promotable.driver import PromotableDriver
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -29,6 +30,10 @@ _PROGRAM_PARAMETERS = ("bin", "binary", "binfile", "httpd", "pgctl")
 
 
 def _create_driver(resource: pb.OcfResource, context: DriverContext, factory: DriverFactory) -> Driver:
+    if resource.spec.promotable:
+        assert factory.get_instance is not None
+        paths = factory.build_service_paths(context)
+        return PromotableDriver(context, resource.spec, paths, factory.get_instance(resource))
     return OcfDriver(context, resource, factory.build_service_paths(context))
 
 

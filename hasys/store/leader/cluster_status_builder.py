@@ -29,7 +29,7 @@ from hasys.model.message_codes import Code
 from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fault
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.timing import add_clock_drift_margin
-from hasys.placement import group_rules, network_fault_failover
+from hasys.placement import group_rules, network_fault_failover, promotable_eligibility
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant
@@ -297,6 +297,8 @@ class StatusBuilder:
                     _add_database_replicas(result.resources[-1])
                 if obj.HasField("replicated_directory"):
                     _add_directory_replicas(result.resources[-1], group, obj.replicated_directory, view)
+                if view is not None and obj.ocf_resource.spec.promotable:
+                    _add_promotable_instances(result.resources[-1], group.metadata.name, view)
             elif obj.HasField("monitor"):
                 result.monitors.extend(_monitor_statuses(obj.monitor, status.assignment))
         info = view.groups.get(group.metadata.name) if view is not None else None
@@ -467,6 +469,12 @@ def _add_database_replicas(result: api.ResourceView) -> None:
     for reachable in result.database.replicas:
         if reachable.details.backup.warning:
             _append_message(result, concat(reachable.node, ": ", get_prose(reachable.details.backup, "warning")))
+
+
+def _add_promotable_instances(result: api.ResourceView, group: str, view: ClusterView) -> None:
+    """Append for each other node whether its instance could be promoted, and why not."""
+    if group in view.groups and (text := promotable_eligibility.describe(result.name, view.groups[group], view)):
+        _append_message(result, text)
 
 
 def _add_directory_replicas(

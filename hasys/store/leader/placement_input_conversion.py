@@ -10,6 +10,7 @@ from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
+from hasys.api.schema.promotion import promotion_record_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.api.schema.virtual_ip_interfaces import monitored_interface_on
 from hasys.lease.leader_view_of_guards import NodeFacts
@@ -112,6 +113,11 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         forgotten=frozenset(name for name in group.status.copies if _is_orphaned_record(group, name, members)),
         replicas={
             ref.name: _database_replicas(obj.postgresql) for ref, obj in members.items() if ref.kind == "PostgreSQL"
+        },
+        promotions={
+            ref.name: promotion_record_of(obj.ocf_resource.status)
+            for ref, obj in members.items()
+            if obj.ocf_resource.spec.promotable and not obj.ocf_resource.metadata.HasField("deleting")
         },
         differences=(summaries := differences.summarize(differences.evaluate(group))),
         compared_with=differences.reference_node(group) if summaries else "",

@@ -1,0 +1,54 @@
+"""Decide whether a node's instances of promotable resources allow it to take a group.
+
+:mod:`hasys.model.promotion_record` has the rules.
+"""
+
+from __future__ import annotations
+
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.promotion_record import PromotionRecord
+from hasys.placement.node_conditions import condition_of
+
+
+def find_obstacle(node: str, group: Group) -> str:
+    """Return why one of the node's instances must not be promoted, or "" if all may be."""
+    reasons = ((name, _explain(node, record, group)) for name, record in sorted(group.promotions.items()))
+    return join_texts("; ", (concat(name, ": ", reason) for name, reason in reasons if reason))
+
+
+def find_fault(node: str, group: Group) -> str:
+    """Return the error of one of the node's instances, or "". The group is still tried there as a last resort."""
+    records = sorted(group.promotions.items())
+    return next((concat(name, ": ", record.faults[node]) for name, record in records if node in record.faults), "")
+
+
+def rank(node: str, group: Group) -> tuple[int, int]:
+    """Return a sort key that puts the last primary first, and then the node that the resource agents prefer."""
+    records = group.promotions.values()
+    scores = (record.scores.get(node, 0) for record in records if not record.elects)
+    return sum(record.primary != node for record in records), -sum(scores)
+
+
+def describe(name: str, group: Group, view: ClusterView) -> str:
+    """Describe for each node but the assigned one whether its instance of a resource could be promoted."""
+    record, ready, others = group.promotions.get(name), [], []
+    for node in group.nodes_by_priority if record is not None and record.term else ():
+        assert record is not None
+        if node == group.assignment.node or node not in view.nodes or condition_of(view.nodes[node], view).is_lost:
+            continue
+        if reason := record.faults.get(node) or record.find_obstacle(node):
+            others.append(concat(node, ": ", reason))
+        else:
+            ready.append(node)
+    summary = [msg("promotable.can_be_promoted", "can be promoted on {names}", names=", ".join(ready))] if ready else []
+    return join_texts("; ", summary + others)
+
+
+def _explain(node: str, record: PromotionRecord, group: Group) -> str:
+    if record.term:
+        reason = record.find_obstacle(node)
+        return reason and join_texts("; ", filter(None, (reason, record.faults.get(node, ""))))
+    # The first primary overwrites the data of the other nodes, so it must not depend on which node is up first.
+    first = group.assignment.node or next(iter(group.nodes_by_priority), node)
+    return "" if node == first else msg("promotable.first_start", "the first start must be on {node}", node=first)

@@ -1,0 +1,148 @@
+"""Manage the instances of promotable OCF resources on this node, which keep running while their group is elsewhere."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from anyio.abc import TaskGroup
+
+from hasys.api.schema.adoption_records import adoption_phase, was_adopted_with
+from hasys.api.schema.kinds import Ref
+from hasys.config import NodeConfig
+from hasys.model.placement_records import NodeState
+from hasys.reconciler.batched_report_sender import Reporter
+from hasys.reconciler.fence_plan_builder import ref_of
+from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.reconciler.store_client import StoreClient, set_reported_prose
+from hasys.reconciler.supervision import is_in_maintenance
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.ocf_promotable.command_server import CommandServer
+from hasys.resources.ocf_promotable.commands import NOT_CONNECTED, Mode, Response
+from hasys.resources.ocf_promotable.instance import Instance
+from hasys.resources.ocf_promotable.service import RECORD_GROUP, NodeServices, parse_local_record
+from hasys.resources.ocf_promotable.shared_state import GroupState
+from hasys.v1 import objects_pb2 as pb
+
+
+class PromotableInstanceManager:
+    """Manages all instances of promotable resources on this node."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        cache: ObjectCache,
+        store: StoreClient,
+        reporter: Reporter,
+        tasks: TaskGroup,
+        base_cgroup: Cgroup,
+        records: RuntimeRecords,
+        outputs: OutputFiles,
+    ) -> None:
+        self._node, self._cache, self._reporter = config.name, cache, reporter
+        directory = config.data_dir / "promotable"
+        self._services = NodeServices(
+            config.name,
+            base_cgroup,
+            records,
+            outputs,
+            directory,
+            CommandServer(directory / "commands", config.run_dir / "ocf.sock", self._execute_command, tasks),
+            tasks,
+            lambda request: store.change_promotion(request),
+            self._describe_group,
+            self._report_status,
+            reporter.record_event,
+        )
+        self._instances: dict[Ref, Instance] = {}
+        self._removed: dict[Ref, Instance] = {}
+        """The instances that are being stopped for good."""
+
+    def resume_tracking_instances(self) -> set[str]:
+        """Track the instances that an earlier agent started, and return their groups. Some may have been deleted."""
+        for raw in self._services.records.read_group_records(RECORD_GROUP):
+            record = parse_local_record(raw)
+            if record.manifest and (ref := ref_of(record.resource)) not in self._instances:
+                self._instances[ref] = Instance(self._services, record.resource)
+        self.on_cache_changed()
+        return {ref.group for ref in self._instances}
+
+    def on_cache_changed(self) -> None:
+        """Pass the latest shared state to each instance. A change of a status alone wakes no group."""
+        for ref, instance in self._instances.items():
+            resource = self._cache.resources(ref.group).get(ref.name)
+            if isinstance(resource, pb.OcfResource) and resource.metadata.uid == instance.service.resource.metadata.uid:
+                instance.observe(resource)
+
+    def get_or_create_instance(self, resource: pb.OcfResource) -> Instance:
+        ref = ref_of(resource)
+        instance = self._instances.get(ref)
+        if instance is not None and instance.service.resource.metadata.uid != resource.metadata.uid:
+            self._remove(ref)
+        if ref not in self._instances or self._instances[ref].is_finished:
+            self._instances[ref] = Instance(self._services, resource, self._removed.get(ref))
+        self.on_cache_changed()
+        return self._instances[ref]
+
+    def reconcile_standby(self, group: str) -> None:
+        """Keep the instances of a group that is not active here running, and stop the unwanted ones."""
+        stored = self._cache.groups.get(group, pb.Group())
+        is_candidate = any(node.name == self._node for node in stored.spec.nodes)
+        is_needed = stored.status.assignment.node not in ("", self._node) and stored.metadata.HasField("deleting")
+        self._reconcile(group, keeps_deleted=is_needed, is_candidate=is_candidate)
+
+    def reconcile_active(self, group: str) -> None:
+        """Keep the instances of an active group running. The driver demotes that of a deleted resource first."""
+        self._reconcile(group, keeps_deleted=True, is_candidate=True)
+
+    async def suspend(self, group: str) -> None:
+        """Do nothing, because the instances that a fence leaves are unpromoted."""
+
+    def _reconcile(self, group: str, *, keeps_deleted: bool, is_candidate: bool) -> None:
+        wanted = set()
+        for resource in self._cache.resources(group).values() if is_candidate else ():
+            if isinstance(resource, pb.OcfResource) and resource.spec.promotable:
+                if not resource.metadata.HasField("deleting"):
+                    self.get_or_create_instance(resource).ensure_supervised()
+                elif not keeps_deleted:
+                    continue
+                wanted.add(ref_of(resource))
+        for ref in [ref for ref in self._instances if ref.group == group and ref not in wanted]:
+            self._remove(ref)
+
+    def _remove(self, ref: Ref) -> None:
+        instance = self._instances.pop(ref)
+        self._removed = {other: removed for other, removed in self._removed.items() if not removed.is_finished}
+        if not instance.is_finished:
+            self._removed[ref] = instance
+            self._services.tasks.start_soon(instance.remove)
+
+    async def _execute_command(self, caller: str, argv: Sequence[str]) -> Response:
+        uid, _, mode = caller.partition(" ")
+        for instance in (*self._instances.values(), *self._removed.values()):
+            if instance.service.resource.metadata.uid == uid and not instance.is_finished and mode in Mode.__members__:
+                return await instance.service.execute_command(Mode[mode], argv)
+        return Response(NOT_CONNECTED, error="hasys does not run this resource on this node")
+
+    def _describe_group(self, resource: pb.OcfResource) -> GroupState:
+        cache, name = self._cache, resource.metadata.group
+        if (group := cache.groups.get(name)) is None:
+            return GroupState()
+        nodes, assignment = tuple(node.name for node in group.spec.nodes), group.status.assignment
+        phase = adoption_phase(group)
+        return GroupState(
+            nodes,
+            frozenset(n for n in nodes if n not in cache.nodes or cache.nodes[n].status.state == NodeState.LOST.value),
+            assignment.node,
+            "" if assignment.revoked else assignment.previous_node,
+            group.status.loss_accepted_epoch,
+            is_in_maintenance=is_in_maintenance(cache, name, self._node),
+            is_changing_manager=phase is not None and not phase.is_managed,
+            was_adopted=was_adopted_with(group, resource.metadata),
+        )
+
+    def _report_status(self, ref: Ref, state: str, message: str) -> None:
+        status = pb.CopyStatus(state=state)
+        set_reported_prose(status, message=message)
+        self._reporter.set_replica_status(ref, status)

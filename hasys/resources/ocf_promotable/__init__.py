@@ -1,0 +1,6 @@
+"""Promotable OCF resources: an instance runs on every node of the group, and the one on the Active is promoted.
+
+:mod:`.instance` keeps a node's instance running, and :mod:`.driver` promotes and demotes it. The nodes coordinate
+through :mod:`.shared_state`. :mod:`.commands` implements the Pacemaker commands that resource agents call.
+docs/development/decisions/0071-promotable-resources.md explains the design.
+"""

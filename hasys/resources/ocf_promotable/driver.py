@@ -1,0 +1,420 @@
+"""The driver of a promotable OCF resource, which keeps the local instance promoted while this node holds the group.
+
+Two safeguards apply. The grant decides which node may promote at all, and a fence kills the promoted instance. The
+shared state decides which instances have the data (:mod:`hasys.model.promotion_record`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import anyio
+
+from hasys.api.schema.promotion import SCORE_ATTRIBUTE, record_of, score_of
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError
+from hasys.ocf.exit_codes import ExitCode
+from hasys.resources import spec_defaults
+from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
+from hasys.resources.application.service_interface import ServiceExit, ServicePaths
+from hasys.resources.application.service_restart_supervisor import RestartPolicy
+from hasys.resources.driver import (
+    CgroupTarget,
+    Driver,
+    DriverContext,
+    FenceTarget,
+    PermanentError,
+    State,
+    Supervision,
+    TemporaryError,
+)
+from hasys.resources.ocf_promotable import shared_state
+from hasys.resources.ocf_promotable.commands import Mode
+from hasys.resources.ocf_promotable.instance import BARRIER_SECONDS, PROMOTED_CODES, UNPROMOTED_CODES, Instance
+from hasys.resources.ocf_promotable.shared_state import CURRENT, OUTDATED, RESTARTED, notify
+from hasys.v1 import objects_pb2 as pb
+
+ELECTION_RETRY_SECONDS = 1.0
+"""The delay between the monitor actions in which a resource agent can choose the next primary."""
+REPORT_GRACE_SECONDS = 2.0
+"""The time that the other nodes get to report that their instances have stopped too, as after a blackout."""
+
+
+class PromotableDriver(Driver):
+    """The driver of an OcfResource with ``promotable: true``."""
+
+    def __init__(
+        self, context: DriverContext, spec: pb.OcfResourceSpec, paths: ServicePaths, instance: Instance
+    ) -> None:
+        super().__init__(context)
+        self._paths, self._instance = paths, instance
+        self._state, self._service = instance.state, instance.service
+        self._node, self._epoch = context.instance.node, context.instance.epoch
+        self._policy = RestartPolicy(
+            retries=spec_defaults.retries(spec.restart),
+            start_time=duration_field_seconds(spec.restart, "start_time"),
+            backoff=duration_field_seconds(spec.restart, "backoff"),
+        )
+
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        return (CgroupTarget(str(self._service.fenced_cgroup.path)),)
+
+    async def adopt(self) -> bool:
+        if self.context.is_adopting() and not self._service.local.is_running:
+            with suppress(HasysError):
+                return (await self._service.run("monitor", mode=Mode.READ_ONLY)).code in PROMOTED_CODES
+            return False
+        return self._service.local.is_fenceable and self._paths.is_record_current(self._paths.load_record())
+
+    def can_take_over(self, previous: Driver) -> bool:
+        """Return True for the same instance. New parameters apply once it is unpromoted and can restart."""
+        return isinstance(previous, PromotableDriver) and previous._instance is self._instance
+
+    async def detach(self) -> None:
+        await self._instance.detach()
+
+    # ------------------------------------------------------------ running
+    async def run(self) -> None:
+        """Promote the instance and supervise it. After a failure, restart it here only if no other can take over."""
+        self._instance.ensure_supervised()
+        self._policy.used = 0
+        if self.context.is_adopting():
+            await self._take_promoted_service()
+        while True:
+            started_at = anyio.current_time()
+            try:
+                if not self._is_promoted():
+                    await self._promote()
+                self._paths.save_record()
+                cause = await self._supervise()
+            except TemporaryError as error:
+                cause = error.args[0]
+            if self.context.is_adopting():
+                raise PermanentError(cause)
+            if explain_deferral(self, ServiceExit(cause)):
+                await wait_while_deferred(self, ServiceExit(cause), self._wait_for_recovery)
+                continue
+            self.set_state(State.STARTING, cause, degraded=False)
+            await self._discard_failed_instance()
+            if self._state.record.successors - {self._node} and self._node not in self._state.record.current:
+                await self._wait_while_successors_are_lost()
+                if self._state.record.successors:
+                    raise PermanentError(cause)
+            await self._count_restart(cause, anyio.current_time() - started_at)
+
+    def _is_promoted(self) -> bool:
+        """Return whether an earlier driver has completed the promotion, and the instance has kept running."""
+        local, record = self._service.local, self._state.record
+        is_primary = record.is_serving and record.primary == self._node
+        return is_primary and local.is_fenceable and local.is_running and not self._service.has_lost_processes
+
+    async def _wait_for_recovery(self) -> None:
+        """Wait until an instance that failed a check in maintenance mode is healthy again."""
+        while True:
+            if self._is_promoted() and (await self._service.monitor()).code in PROMOTED_CODES:
+                return
+            await anyio.sleep(await self._service.monitor_interval())
+
+    async def _discard_failed_instance(self) -> None:
+        """End the promoted role. The only current instance is not killed, because it may have data only in memory."""
+        await self.stop(force=bool(self._state.record.successors - {self._node}))
+        if not self._service.local.is_running:
+            await self._state.change(shared_state.mark_stopped(self._node))
+
+    async def _count_restart(self, cause: str, ran_for: float) -> None:
+        """Wait for the next attempt. Raise ``PermanentError`` if none is left."""
+        policy = self._policy
+        if (delay := policy.record_failure(ran_for)) is None:
+            restarts = policy.restart_count_text
+            raise PermanentError(
+                msg("application.gave_up", "{cause}; gave up after {restarts}", cause=cause, restarts=restarts)
+            )
+        message = msg(
+            "application.restarting",
+            "{cause}; restart {attempt} of {retries}",
+            cause=cause,
+            attempt=policy.used,
+            retries=policy.retries,
+        )
+        self.set_state(State.STARTING, message, restarts=self.condition.restarts + 1)
+        self.context.record_event("ResourceRestarted", message)
+        await anyio.sleep(delay)
+
+    async def _supervise(self) -> str:
+        """Watch the promoted instance and keep the record of its followers true. Return the cause of its failure."""
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._drop_departed_instances)
+            try:
+                cause = await self._wait_for_failure()
+            except HasysError as error:
+                cause = error.args[0]
+            tasks.cancel_scope.cancel()
+        return cause
+
+    async def _wait_for_failure(self) -> str:
+        service, warning = self._service, ""
+        check_at = anyio.current_time() + await service.monitor_interval()
+        while not service.has_lost_processes:
+            pending = service.has_old_parameters and msg(
+                "promotable.parameters_pending", "the new parameters take effect here after a switchover"
+            )
+            self.set_state(State.RUNNING, warning or pending or "", degraded=bool(warning))
+            await self._state.wait_for_change()
+            if anyio.current_time() >= check_at:
+                result = await service.monitor()
+                if result.code not in PROMOTED_CODES:
+                    demoted = msg("promotable.not_promoted", "the instance is no longer promoted")
+                    return demoted if result.code in UNPROMOTED_CODES else result.cause
+                warning = result.cause if result.code == ExitCode.DEGRADED_PROMOTED else ""
+                check_at = anyio.current_time() + await service.monitor_interval()
+        return msg("promotable.processes_exited", "its processes have exited")
+
+    async def _drop_departed_instances(self) -> None:
+        while True:
+            with suppress(HasysError):
+                await self._drop_departed_once()
+            await self._state.wait_for_change()
+
+    async def _drop_departed_once(self) -> None:
+        def drop(state: pb.Promotion) -> None:
+            group = self._instance.group
+            # An instance that has stopped receives no writes, so the others miss nothing.
+            if state.primary == self._node and not self._service.has_lost_processes:
+                shared_state.drop(state, shared_state.find_departed(state, group), group)
+
+        before = self._state.record.current
+        departed = shared_state.find_departed(self._state.value, self._instance.group)
+        await self._state.change(drop)
+        for node in departed:
+            if node in before - self._state.record.current:
+                self.context.record_event("InstanceDropped", node)
+
+    # ------------------------------------------------------------ promotion
+    async def _promote(self) -> None:
+        """Promote the instance.
+
+        Raise ``PermanentError`` if another node has to take over, and ``TemporaryError`` if an action fails.
+        """
+        instance, service = self._instance, self._service
+        self.set_state(State.STARTING, self.condition.message)
+        await self.context.wait_for_permit()
+        await self._wait_for_instance(lambda: instance.is_settled)
+        if service.local.is_fenceable and (service.has_lost_processes or not service.local.is_running):
+            await self.stop(force=True)
+        if not service.local.is_running:
+            await self._state.change(shared_state.mark_stopped(self._node))
+        await self._check_eligibility()
+        await self._announce_loss_of_primary()
+        await self._wait_for_instance(lambda: service.local.is_running)
+        if not self._is_forced and not service.local.is_fenceable:
+            await self._wait_for_approval()
+        async with instance.control:
+            await instance.announce(self._claim, notify("pre", "promote", self._node), epoch=self._epoch)
+            await self.context.wait_for_permit()
+            self._paths.save_record()
+            await service.set_fenceable(is_fenceable=True)
+        result = await service.run("promote")
+        if result.code != ExitCode.SUCCESS or (result := await service.monitor()).code not in PROMOTED_CODES:
+            raise TemporaryError(result.cause)
+        await service.collect_processes()
+        if not service.local.has_processes:
+            cause = msg("promotable.no_processes", "it has no processes, so only its node can demote it")
+            self.context.record_event("NotFenceable", cause)
+        # Clients come only after this, so the other instances stay eligible until they follow.
+        await instance.announce(self._mark_promoted, notify("post", "promote", self._node), epoch=self._epoch)
+        await self._drop_departed_once()
+
+    async def _wait_for_instance(self, condition: Callable[[], bool]) -> None:
+        """Wait for the instance's own task. Raise ``TemporaryError`` if one of its attempts fails meanwhile."""
+        instance, errors = self._instance, self._instance.error_count
+        while not condition():
+            if instance.error_count > errors:
+                raise TemporaryError(instance.problem)
+            if self.context.get_supervision() is Supervision.MAINTENANCE and instance.is_settled:
+                raise TemporaryError(msg("application.not_running", "the service is not running"))
+            await self._state.wait_for_change()
+
+    @property
+    def _is_forced(self) -> bool:
+        """Whether an operator has ordered this promotion. The order does not extend to a later one in the epoch."""
+        return self._state.value.epoch < self._epoch == self._instance.group.loss_accepted_epoch
+
+    async def _check_eligibility(self) -> None:
+        """Raise ``PermanentError`` unless this instance may become the primary."""
+        await self._state.change(self._take_first_or_forced_term, epoch=self._epoch)
+        if self._node in self._state.record.restarted and self._state.record.successors:
+            with anyio.move_on_after(REPORT_GRACE_SECONDS):
+                await self._state.wait_until(lambda: not self._state.record.successors)
+            await self._wait_while_successors_are_lost()
+        if not self._is_forced and (obstacle := self._state.record.find_obstacle(self._node)):
+            raise PermanentError(obstacle)
+
+    async def _wait_while_successors_are_lost(self) -> None:
+        """Wait for the nodes whose instances may have newer data. If they have rebooted, this one is the newest."""
+        while (nodes := self._state.record.successors) and nodes <= self._instance.group.lost_nodes:
+            message = msg(
+                "promotable.waiting_for_successor",
+                "waiting for {names}, whose instance may have newer data; to start without that data, run "
+                "'hasys failover {group} --force --accept-loss --to {node}'",
+                names=", ".join(sorted(nodes)),
+                group=self.context.instance.group,
+                node=self._node,
+            )
+            self.set_state(State.STARTING, message)
+            await self._state.wait_for_change()
+
+    def _take_first_or_forced_term(self, state: pb.Promotion) -> None:
+        """Make this node's data authoritative at the first start, or if an operator has given up all other data."""
+        is_overruled = self._is_forced and record_of(state).find_obstacle(self._node)
+        if state.term and not is_overruled:
+            return
+        if state.promoted:
+            self._end_lost_term(state)
+        for node in self._instance.group.nodes:
+            state.instances[node].data = OUTDATED if is_overruled or self._is_forced else RESTARTED
+        state.instances[self._node].data = CURRENT if state.instances[self._node].running else RESTARTED
+        state.term, state.primary, state.chosen = state.term + 1, self._node, ""
+
+    async def _announce_loss_of_primary(self) -> None:
+        """Send the notifications that a primary which was lost or fenced could not send."""
+        if self._state.record.promoted and not self._service.local.is_fenceable:
+            # The notifications come first, so that the instances have applied what they received before an election.
+            await self._instance.announce(self._end_lost_term, timeout=0)
+            await self._state.change(shared_state.clear_reboot_attributes(self._state.record.primary))
+
+    def _end_lost_term(self, state: pb.Promotion) -> None:
+        if state.promoted:
+            state.promoted = False
+            if state.primary != self._node or not self._service.local.is_running:
+                shared_state.mark_stopped(state.primary)(state)
+            notify("post", "demote", state.primary)(state)
+            notify("post", "stop", state.primary)(state)
+
+    async def _wait_for_approval(self) -> None:
+        """Wait until the resource agent allows the promotion. Raise ``PermanentError`` if it prefers another node."""
+        timeout = await self._service.timeout_of("promote")
+        deadline = anyio.current_time() + timeout
+        while not (choice := await self._run_election()):
+            if anyio.current_time() >= deadline:
+                raise PermanentError(
+                    msg(
+                        "promotable.not_approved",
+                        "the resource agent allowed no promotion within {seconds:g} s; to promote this instance "
+                        "anyway, run 'hasys failover {group} --force --accept-loss --to {node}'",
+                        seconds=timeout,
+                        group=self.context.instance.group,
+                        node=self._node,
+                    )
+                )
+            waiting = msg("promotable.waiting_for_approval", "waiting until the resource agent allows the promotion")
+            self.set_state(State.STARTING, waiting)
+            await anyio.sleep(ELECTION_RETRY_SECONDS)
+        if choice != self._node:
+            await self._state.change(lambda state: setattr(state, "chosen", choice))
+            raise PermanentError(self._state.record.find_obstacle(self._node))
+
+    async def _run_election(self) -> str:
+        """Let the resource agent check the instance, and return the node that it chooses, or "" for none yet."""
+        meta, record = {}, self._state.record
+        if not record.needs_election(self._node) and record.find_choice(self._node) == self._node:
+            return self._node
+        if record.needs_election(self._node):
+            timeout = await self._service.timeout_of("notify")
+            await self._instance.announce(notify("pre", "elect", self._node), timeout=timeout)
+            await self._state.change(shared_state.clear_scores)
+            # An agent waits for a share of the clones, and outdated instances have no say.
+            meta = {"clone_max": str(len(record.candidates | {record.primary}))}
+        result = await self._service.monitor(meta=meta)
+        if result.code not in UNPROMOTED_CODES:
+            raise TemporaryError(result.cause)
+        return self._state.record.find_choice(self._node)
+
+    def _claim(self, state: pb.Promotion) -> None:
+        """Make this node the primary of a new term. The transaction that does so checks that it may be."""
+        own = state.instances[self._node]
+        if (state.primary, state.epoch, own.term, own.data, state.promoted) == (
+            (self._node, self._epoch, state.term, CURRENT, False)
+        ):
+            return
+        if not self._is_forced and (obstacle := record_of(state).find_obstacle(self._node)):
+            raise PermanentError(obstacle)
+        if not self._service.local.is_running:
+            raise TemporaryError(msg("application.not_running", "the service is not running"))
+        state.term, state.primary, state.epoch = state.term + 1, self._node, self._epoch
+        state.promoted, state.chosen = False, ""
+        own.handled = own.handled if own.running else shared_state.last_sequence(state)
+        own.data, own.term, own.running = CURRENT, state.term, True
+        if state.elects and score_of(own) is None:  # Otherwise the agent would hold an election beside the primary.
+            shared_state.clear_scores(state)
+            own.reboot_attributes[SCORE_ATTRIBUTE] = "1"
+
+    def _mark_promoted(self, state: pb.Promotion) -> None:
+        if state.primary != self._node or state.instances[self._node].data != CURRENT:
+            raise PermanentError(msg("promotable.not_promoted", "the instance is no longer promoted"))
+        state.promoted = True
+
+    async def _take_promoted_service(self) -> None:
+        """Bring an instance that another cluster manager has promoted under the fence, without restarting it."""
+        instance, service = self._instance, self._service
+        await self.context.wait_for_permit()
+        await self._wait_for_instance(lambda: instance.is_settled)
+        if self._is_promoted():
+            return
+        async with instance.control:
+            if not service.local.is_running:
+                await instance.take_running_service()
+            self._paths.save_record()
+            await service.set_fenceable(is_fenceable=True)
+        await self._state.change(self._take_first_or_forced_term, self._claim, epoch=self._epoch)
+        # Agents record in this action where the other instances find the primary. It is idempotent.
+        if (result := await service.run("promote")).code != ExitCode.SUCCESS:
+            raise PermanentError(result.cause)
+        await self._state.change(self._mark_promoted, epoch=self._epoch)
+
+    # ------------------------------------------------------------ stopping
+    def kill(self) -> None:
+        self._service.fenced_cgroup.kill()
+
+    async def stop(self, *, force: bool) -> None:
+        """Demote the instance and leave it running. Stop it if that fails, and kill it if ``force`` is set."""
+        self._instance.ensure_supervised()
+        if self._service.local.is_fenceable:
+            is_graceful = not force and self._service.local.is_running and not self._service.has_lost_processes
+            is_demoted = False
+            with suppress(HasysError):
+                is_demoted = is_graceful and await self._demote()
+            if not is_demoted:
+                async with self._instance.control:
+                    await (self._service.stop() if is_graceful else self._instance.end_promoted_role())
+        self._paths.delete_record()
+
+    async def _demote(self) -> bool:
+        """Demote the instance, and return whether it is now unpromoted and outside the fenced cgroup."""
+
+        def mark_demoted(state: pb.Promotion) -> None:
+            if state.primary == self._node:
+                state.promoted = False
+
+        instance, service = self._instance, self._service
+        if await self._try_to_store(notify("pre", "demote", self._node)):
+            with anyio.move_on_after(await service.timeout_of("notify")):
+                await instance.announce()
+        result = await service.run("demote")
+        if result.code != ExitCode.SUCCESS or (result := await service.monitor()).code not in UNPROMOTED_CODES:
+            if result.code != ExitCode.NOT_RUNNING:  # Some agents demote by stopping.
+                self.context.record_event("StopFailed", result.cause)
+            return False
+        async with instance.control:
+            await service.set_fenceable(is_fenceable=False)
+        # The next primary handles this before its promotion, so there is no need to wait.
+        await self._try_to_store(mark_demoted, notify("post", "demote", self._node))
+        return True
+
+    async def _try_to_store(self, *changes: shared_state.Change) -> bool:
+        """Store changes during a stop, which must also work without the store. Return whether that succeeded."""
+        with suppress(HasysError), anyio.move_on_after(BARRIER_SECONDS):
+            await self._state.change(*changes)
+            return True
+        return False

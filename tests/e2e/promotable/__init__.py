@@ -1,0 +1,1 @@
+"""The random faults of promotable OCF resources, which ``make promotable`` runs."""

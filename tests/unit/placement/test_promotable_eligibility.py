@@ -1,0 +1,106 @@
+"""Test which instance of a promotable OCF resource may be promoted."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from hasys.api.schema.promotion import forget_primary, promotion_record_of
+from hasys.model.cluster_view import Group, Operation, OperationType
+from hasys.model.placement_records import Assignment, GroupRecord, Phase
+from hasys.model.promotion_record import PromotionRecord
+from hasys.placement import node_selection, promotable_eligibility
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+from tests.support.messages import has_message
+from tests.support.placement.directories import decide_for, make_group, make_view
+
+pytestmark = proves("K4")
+
+N1, N2, BOTH = frozenset({"n1"}), frozenset({"n2"}), frozenset({"n1", "n2"})
+SERVING = PromotionRecord(2, "n1", promoted=True, current=BOTH, scores={"n1": 10, "n2": 5}, uses_scores=True)
+ELECTING = PromotionRecord(2, "n1", current=frozenset({"n2", "n3"}), restarted=N1, uses_scores=True, elects=True)
+
+
+def group_with(record: PromotionRecord, holder: str = "n1") -> Group:
+    stored = GroupRecord(Assignment(holder, 1), Phase.RUNNING if holder else Phase.STOPPED)
+    return make_group(reports={}, has_directories=False, record=stored, promotions={"db": record})
+
+
+@pytest.mark.parametrize(
+    ("record", "eligible"),
+    [
+        pytest.param(SERVING, BOTH, id="both current"),
+        pytest.param(replace(SERVING, current=N1), N1, id="standby dropped"),
+        pytest.param(replace(SERVING, current=N1, restarted=N2), N1, id="standby restarted"),
+        pytest.param(replace(SERVING, current=N2, restarted=N1), N2, id="primary restarted"),
+        pytest.param(replace(SERVING, current=frozenset(), restarted=BOTH), N1, id="blackout"),
+        pytest.param(replace(SERVING, current=frozenset(), restarted=N2), set(), id="primary's machine replaced"),
+        pytest.param(replace(SERVING, scores={"n2": -1}), N1, id="negative score"),
+        pytest.param(replace(SERVING, scores={"n1": 10}), N1, id="score withdrawn"),
+        pytest.param(replace(SERVING, scores={"n1": 10}, elects=True), BOTH, id="agent elects later"),
+        pytest.param(replace(SERVING, scores={}, uses_scores=False), BOTH, id="agent has no scores"),
+        pytest.param(replace(SERVING, current=N2, restarted=N1, scores={"n2": -1}), N1, id="only a vetoed standby"),
+        pytest.param(replace(SERVING, chosen="n2"), N2, id="agent chose"),
+    ],
+)
+def test_only_instances_with_the_latest_data_are_eligible(record: PromotionRecord, eligible: set[str]) -> None:
+    group = group_with(record)
+    assert set(node_selection.eligible_nodes(group, make_view(group))) == eligible
+
+
+def test_first_start_does_not_fall_to_another_node() -> None:
+    decision = decide_for(group_with(PromotionRecord(), holder=""), unreachable="n1").groups["shop"]
+    assert decision.assignment.node == ""
+    assert has_message(decision.reason, "promotable.first_start", node="n1")
+
+
+def test_stopped_group_starts_on_its_last_primary() -> None:
+    group = group_with(replace(SERVING, primary="n2", promoted=False), holder="")
+    assert node_selection.select_node(group, make_view(group)) == "n2"
+
+
+def test_lost_primary_is_not_replaced_by_an_outdated_instance_unless_the_loss_is_accepted() -> None:
+    group = group_with(replace(SERVING, current=N1))
+    assert decide_for(group, unreachable="n1").groups["shop"].phase is Phase.BLOCKED
+    failover = Operation("op", OperationType.FAILOVER, group="shop", node="n2")
+    assert decide_for(group, failover, unreachable="n1").groups["shop"].assignment.node == "n1"
+    forced = decide_for(group, replace(failover, accept_loss=True), unreachable="n1").groups["shop"]
+    assert (forced.assignment.node, forced.loss_accepted_epoch) == ("n2", forced.assignment.epoch)
+
+
+def test_status_names_the_nodes_that_can_be_promoted_and_the_reason_of_the_others() -> None:
+    def describe(record: PromotionRecord) -> str:
+        group = group_with(record)
+        return promotable_eligibility.describe("db", group, make_view(group))
+
+    assert has_message(describe(SERVING), "promotable.can_be_promoted", names="n2")
+    assert has_message(describe(replace(SERVING, current=N1)), "promotable.not_following")
+    assert describe(replace(SERVING, faults={"n2": "disk full"})) == "n2: disk full"
+
+
+@pytest.mark.parametrize(
+    ("scores", "ballots", "choice"),
+    [
+        ({}, {}, ""),
+        ({"n2": 100}, {}, "n2"),
+        ({"n3": 100}, {"n2": "behind", "n3": "ahead"}, "n3"),
+        ({"n3": 100}, {"n2": "same", "n3": "same"}, "n2"),
+        ({"n3": 100}, {"n2": "", "n3": ""}, "n3"),
+        ({"n2": -1, "n3": 100}, {"n2": "same", "n3": "same"}, "n3"),
+        ({"n1": 100}, {}, ""),
+    ],
+)
+def test_election_keeps_the_assigned_node_only_if_the_agent_ranks_it_first_or_equal(
+    scores: dict[str, int], ballots: dict[str, str], choice: str
+) -> None:
+    assert replace(ELECTING, scores=scores, ballots=ballots).find_choice("n2") == choice
+
+
+def test_restored_backup_makes_no_instance_eligible() -> None:
+    status = pb.ResourceStatus()
+    status.promotion.CopyFrom(pb.Promotion(term=2, primary="n1", promoted=True, epoch=1))
+    status.promotion.instances["n1"].data = pb.PromotableInstance.Current
+    forget_primary(status)
+    assert has_message(promotion_record_of(status).find_obstacle("n1"), "promotable.primary_unknown")
