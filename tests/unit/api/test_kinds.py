@@ -135,6 +135,11 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/server/ocf_agents.py",
         "workflows/ocf_check.py",
         "node/doctor/ocf.py",
+        # A promotable resource has an instance on each node, with a record and reports of its own.
+        "resources/ocf_promotable/", "reconciler/replicas/ocf_promotable.py", "resources/registry.py",
+        "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/promotion_updates.py",
+        "store/backup_restore.py", "store/leader/cluster_status_builder.py",
+        "store/leader/placement_input_conversion.py",
     ),
     # 'hasys protect' proposes a command that routes UDP replies.
     "Command": ("cli/commands/protect/proposal.py",),

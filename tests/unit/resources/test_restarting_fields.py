@@ -68,6 +68,8 @@ async def test_driver_restarts_exactly_when_schema_says_field_restarts(
     elif kind == "Application":
         for name in ("run",) if field.name in SCRIPTS else SCRIPTS:
             before.application.spec.ClearField(name)  # type: ignore[arg-type]
+    elif kind == "OcfResource":
+        before.ocf_resource.spec.ClearField("promotable")  # A promoted instance restarts only after a switchover.
     after = copy_object(before)
     spec, other = spec_of(after), type(spec_of(after))()
     MessageFiller(1000).fill(other)
