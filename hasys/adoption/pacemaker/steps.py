@@ -55,9 +55,11 @@ class Pacemaker(Product):
                     "Pacemaker's configuration has changed since the plan was made; run the command again",
                 )
             )
-        _wait(lambda: self._explain_unsettled(settings))  # An action that began before the pause runs to its end.
-        if difference := _explain_difference(self._tools.read_status(), step, settings):
-            raise Refused(difference)
+        # An action that began before the pause runs to its end. The loss of a node ends the wait, because the service
+        # may be down until the rollback.
+        _wait(lambda: "" if self._explain_unready(settings) else self._explain_busy())
+        if reason := self._explain_unready(settings) or _explain_difference(self._tools.read_status(), step, settings):
+            raise Refused(reason)
         for path, values in translate_cib(cib, settings.names).secrets.items():
             _write_secret_file(Path(path), values)
         _wait(self._explain_unsaved)  # Pacemaker writes the file after it has acknowledged the change.
@@ -77,10 +79,10 @@ class Pacemaker(Product):
         if unsaved := self._explain_unsaved():
             raise Refused(unsaved)
         self._start_stack(step, settings)
-        _wait(lambda: self._explain_unsettled(settings))
+        _wait(lambda: self._explain_unready(settings) or self._explain_busy())
         self._correct_view(step, settings)
         _wait(lambda: self._restore_attributes(step, settings))
-        _wait(lambda: self._explain_unsettled(settings))
+        _wait(lambda: self._explain_unready(settings) or self._explain_busy())
         if difference := _explain_difference(self._tools.read_status(), step, settings):
             raise Refused(difference)
         if disruption := self._explain_disruption(self._tools.read_cib(), step, settings):
@@ -92,10 +94,10 @@ class Pacemaker(Product):
             if not self._tools.read_saved_cib().has_marker:
                 return
             self._start_stack(step, settings)
-        _wait(self._explain_unresponsive)
+        # A node that has just started has an outdated CIB until it joins the others, which may have resumed already.
+        _wait(lambda: self._explain_no_quorum() if self._tools.read_cib().has_marker else "")
         _set_unit_overrides(step, step.held_groups)
         if self._tools.read_cib().has_marker:
-            _wait(self._explain_no_quorum)
             self._correct_view(step, settings)
             self._tools.leave_maintenance(settings.maintenance)
 
@@ -105,10 +107,6 @@ class Pacemaker(Product):
             units.unblock(unit)
         commands.run(["systemctl", "reset-failed", "--", *stack], check=False)  # This resets the start limits.
         commands.run(["systemctl", "start", "--", *stack], timeout=WAIT_SECONDS)
-
-    def _explain_unresponsive(self) -> str:
-        self._tools.read_cib()
-        return ""
 
     def _explain_unsaved(self) -> str:
         if self._tools.read_saved_cib().is_in_maintenance:
@@ -125,8 +123,8 @@ class Pacemaker(Product):
             return ""
         return msg("pacemaker_adoption.no_quorum", "Pacemaker has no quorum; start it on the other nodes")
 
-    def _explain_unsettled(self, settings: Settings) -> str:
-        """Return what Pacemaker has yet to do, or "" if it is complete, paused and idle."""
+    def _explain_unready(self, settings: Settings) -> str:
+        """Return what is amiss, or "" if Pacemaker has all its nodes and quorum, and manages nothing."""
         status = self._tools.read_status()
         if offline := [name for name in settings.names.values() if not _is_online(status, name)]:
             return msg(
@@ -138,7 +136,7 @@ class Pacemaker(Product):
                 "Pacemaker still manages {resource} despite the maintenance mode",
                 resource=managed[0],
             )
-        return self._explain_no_quorum() or self._explain_busy()
+        return self._explain_no_quorum()
 
     def _explain_busy(self) -> str:
         # The DC is also idle in the moment before it notices new work, so the scheduler is consulted as well.

@@ -72,6 +72,12 @@ def assert_manager(lab: PacemakerLab, phase: str, holder: str) -> None:
         assert len(lab.running_on()) == len(lab.machines)
 
 
+def repeat_command(lab: PacemakerLab, *options: str) -> None:
+    """Run a killed command again. A reversal may have deleted the groups already."""
+    result = run_adopt(lab.cluster, "n1", "pacemaker", "--yes", *options)
+    assert result.returncode == 0 or has_message(result.stderr, "adoption.none"), result.stdout + result.stderr
+
+
 def switch_over(lab: PacemakerLab, node: str) -> None:
     lab.cluster.wait_redundant(GROUP, TIMEOUT_SECONDS)
     lab.cluster.hasys("switchover", GROUP, "--to", node, timeout=TIMEOUT_SECONDS)
@@ -93,20 +99,19 @@ def test_database_is_adopted_and_handed_back_in_place(lab: PacemakerLab) -> None
 
 @pytest.mark.long
 def test_client_misses_nothing_in_repeated_adoptions(lab: PacemakerLab, writer: Writer) -> None:
-    holder, configuration, began = lab.holder(), lab.configuration(), time.monotonic()
-    durations: dict[str, list[float]] = {"Adopted": [], "Reverted": []}
-    with undisturbed(lab, holder):
-        for number in range(ROUNDS):
+    holder, configuration, missed = lab.holder(), lab.configuration(), []
+    for number in range(ROUNDS):
+        began = time.monotonic()
+        with undisturbed(lab, holder):
             for options, phase in (((), "Adopted"), (("--revert",), "Reverted")):
-                since = time.monotonic()
                 adopt(lab.cluster, BOTH[number % 2], "pacemaker", *options)
-                durations[phase].append(time.monotonic() - since)
                 assert_manager(lab, phase, holder)
-            assert lab.configuration() == configuration
-    pings, commits = lab.probe.outage(began), writer.outage(began)
-    print(f"\n{ROUNDS} rounds; " + "; ".join(f"{k} in {min(v):.0f} to {max(v):.0f} s" for k, v in durations.items()))
-    print(f"pings: {pings}\ncommits: {commits}")
-    assert pings.felt <= MAX_MISSED_SECONDS
+        assert lab.configuration() == configuration
+        pings, commits = lab.probe.outage(began), writer.outage(began)
+        missed.append(pings.felt)
+        print(f"\nround {number + 1} took {time.monotonic() - began:.0f} s; longest gaps in ms:", end=" ")
+        print(f"pings {pings.felt * 1000:.0f}, commits {commits.felt * 1000:.0f}", flush=True)
+    assert max(missed) <= MAX_MISSED_SECONDS
     assert not writer.lost()
 
 
@@ -127,7 +132,7 @@ def test_killed_handover_ends_with_one_manager(lab: PacemakerLab, victim: str, p
             print(f"\n{victim} killed in phase {phase} {' '.join(options)}: {final}")
             assert_manager(lab, final, holder)
             cluster.wait_ready()
-            adopt(cluster, "n1", "pacemaker", *options)
+            repeat_command(lab, *options)
         assert_manager(lab, "Reverted", holder)
     assert lab.configuration() == configuration
 
@@ -204,7 +209,7 @@ def test_power_loss_of_the_holder_in_a_handover_ends_with_one_manager(
     cluster.wait_ready(TIMEOUT_SECONDS)
     until(lambda: lab.running_on() == ([] if final == "Adopted" else BOTH), TIMEOUT_SECONDS, "the node to catch up")
     assert_manager(lab, final, other(holder))
-    adopt(cluster, "n1", "pacemaker", "--revert")
+    repeat_command(lab, "--revert")
     lab.wait_online()
 
 

@@ -244,6 +244,7 @@ def test_pause_fails_if_the_plan_is_outdated(
     change(cluster)
     with pytest.raises(Refused, match=pattern(f"pacemaker_adoption.{code}")):
         Pacemaker(cluster).pause(step)
+    assert cluster.now == 0  # Nothing recovers the service until the rollback.
 
 
 def test_maintenance_mode_of_the_user_survives_the_rollback(cluster: FakeCluster) -> None:
