@@ -40,6 +40,6 @@ def _reported_states(obj: pb.Object) -> Iterator[tuple[str, Any]]:
     """Yield each status that a node reported for the object, with that node, unless its state is inactive."""
     status: Any = getattr(unwrap(obj), "status", None)
     reports = [(status.node, status)] if hasattr(status, "node") else []
-    reports += status.copies.items() if obj.HasField("postgresql") else []
+    reports += status.copies.items() if obj.HasField("postgresql") or obj.HasField("ocf_resource") else []
     reports += status.nodes.items() if obj.HasField("monitor") else []
     yield from ((node, report) for node, report in reports if report.state not in _INACTIVE_STATES)

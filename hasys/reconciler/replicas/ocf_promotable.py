@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from anyio.abc import TaskGroup
 
-from hasys.api.schema.adoption_records import adoption_phase, was_adopted_with
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.model.placement_records import NodeState
@@ -130,7 +129,6 @@ class PromotableInstanceManager:
         if (group := cache.groups.get(name)) is None:
             return GroupState()
         nodes, assignment = tuple(node.name for node in group.spec.nodes), group.status.assignment
-        phase = adoption_phase(group)
         return GroupState(
             nodes,
             frozenset(n for n in nodes if n not in cache.nodes or cache.nodes[n].status.state == NodeState.LOST.value),
@@ -138,8 +136,6 @@ class PromotableInstanceManager:
             "" if assignment.revoked else assignment.previous_node,
             group.status.loss_accepted_epoch,
             is_in_maintenance=is_in_maintenance(cache, name, self._node),
-            is_changing_manager=phase is not None and not phase.is_managed,
-            was_adopted=was_adopted_with(group, resource.metadata),
         )
 
     def _report_status(self, ref: Ref, state: str, message: str) -> None:

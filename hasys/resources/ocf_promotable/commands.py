@@ -81,7 +81,8 @@ class Call:
 
     def get(self, scope: Scope, node: str, name: str) -> str | None:
         name = self._stored_name(scope, name)
-        if name == SCORE_ATTRIBUTE and node != self.node != self.state.primary:
+        is_unpromoted = self.node != self.state.primary or not self.state.epoch
+        if name == SCORE_ATTRIBUTE and node != self.node and is_unpromoted:
             self.state.elects = True
         is_hidden = name == SCORE_ATTRIBUTE and self.mode is Mode.BALLOT
         if is_hidden or (scope is not Scope.CLUSTER and node not in self.state.instances):

@@ -31,7 +31,6 @@ from hasys.resources.driver import (
     TemporaryError,
 )
 from hasys.resources.ocf_promotable import shared_state
-from hasys.resources.ocf_promotable.commands import Mode
 from hasys.resources.ocf_promotable.instance import BARRIER_SECONDS, PROMOTED_CODES, UNPROMOTED_CODES, Instance
 from hasys.resources.ocf_promotable.shared_state import CURRENT, OUTDATED, RESTARTED, notify
 from hasys.v1 import objects_pb2 as pb
@@ -62,10 +61,6 @@ class PromotableDriver(Driver):
         return (CgroupTarget(str(self._service.fenced_cgroup.path)),)
 
     async def adopt(self) -> bool:
-        if self.context.is_adopting() and not self._service.local.is_running:
-            with suppress(HasysError):
-                return (await self._service.run("monitor", mode=Mode.READ_ONLY)).code in PROMOTED_CODES
-            return False
         return self._service.local.is_fenceable and self._paths.is_record_current(self._paths.load_record())
 
     def can_take_over(self, previous: Driver) -> bool:
@@ -80,8 +75,6 @@ class PromotableDriver(Driver):
         """Promote the instance and supervise it. After a failure, restart it here only if no other can take over."""
         self._instance.ensure_supervised()
         self._policy.used = 0
-        if self.context.is_adopting():
-            await self._take_promoted_service()
         while True:
             started_at = anyio.current_time()
             try:
@@ -91,8 +84,6 @@ class PromotableDriver(Driver):
                 cause = await self._supervise()
             except TemporaryError as error:
                 cause = error.args[0]
-            if self.context.is_adopting():
-                raise PermanentError(cause)
             if explain_deferral(self, ServiceExit(cause)):
                 await wait_while_deferred(self, ServiceExit(cause), self._wait_for_recovery)
                 continue
@@ -354,24 +345,6 @@ class PromotableDriver(Driver):
         if state.primary != self._node or state.instances[self._node].data != CURRENT:
             raise PermanentError(msg("promotable.not_promoted", "the instance is no longer promoted"))
         state.promoted = True
-
-    async def _take_promoted_service(self) -> None:
-        """Bring an instance that another cluster manager has promoted under the fence, without restarting it."""
-        instance, service = self._instance, self._service
-        await self.context.wait_for_permit()
-        await self._wait_for_instance(lambda: instance.is_settled)
-        if self._is_promoted():
-            return
-        async with instance.control:
-            if not service.local.is_running:
-                await instance.take_running_service()
-            self._paths.save_record()
-            await service.set_fenceable(is_fenceable=True)
-        await self._state.change(self._take_first_or_forced_term, self._claim, epoch=self._epoch)
-        # Agents record in this action where the other instances find the primary. It is idempotent.
-        if (result := await service.run("promote")).code != ExitCode.SUCCESS:
-            raise PermanentError(result.cause)
-        await self._state.change(self._mark_promoted, epoch=self._epoch)
 
     # ------------------------------------------------------------ stopping
     def kill(self) -> None:

@@ -67,12 +67,12 @@ class Instance:
         """Whether the store knows if the instance is running, as far as this agent has seen."""
         self.control = anyio.Lock()
         """Held while the instance is started, stopped or handed to a driver."""
-        self.is_finished = False
+        self.is_finished: bool = False
         """Whether hasys has stopped the instance for good, or has left it to another cluster manager."""
         self._services, self._predecessor = services, predecessor
         self._scope: anyio.CancelScope | None = None
         self._idle = anyio.Event()
-        self._is_registered = self._is_starting = self._is_handling = self._was_checked = False
+        self._is_registered = self._is_starting = self._is_handling = False
         self._failed_checks = 0
         self._check_at = self._start_at = self._started_at = -math.inf
         self._retry_delay = MIN_RETRY_SECONDS
@@ -176,7 +176,7 @@ class Instance:
         """Make sure that the store does not take a replaced machine for the one that had the data."""
         try:
             if not await self._marker.exists():
-                if self.state.value.epoch:
+                if self.state.value.epoch and not self.service.local.is_running:
                     await self.state.change(shared_state.mark_outdated(self.node))
                 await self._marker.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 await to_thread.run_sync(replace_file, self._services.data_directory / self._marker.name, b"")
@@ -209,7 +209,7 @@ class Instance:
             service, group = self.service, self.group
             if not self._is_registered:
                 await self._register()
-            if self._is_driven or (group.is_changing_manager and group.holder == self.node):
+            if self._is_driven:
                 self.is_settled = True
                 return
             if service.local.is_fenceable:
@@ -219,9 +219,7 @@ class Instance:
             if not service.local.is_running:
                 await self.state.change(shared_state.mark_stopped(self.node))
             self.is_settled = True
-            if not self._was_checked and not service.local.manifest and group.was_adopted:
-                await self._adopt_unpromoted()
-            if group.is_in_maintenance or group.is_changing_manager:
+            if group.is_in_maintenance:
                 return
             if service.local.is_running and self._needs_restart():
                 await self._stop()
@@ -320,13 +318,13 @@ class Instance:
         except BaseException:
             service.cgroup.kill()  # An incomplete start can leave a server that accepts writes.
             raise
-        await self._mark_running(handled, notify("post", "start", self.node))
+        await self._mark_running(handled)
 
-    async def _mark_running(self, handled: int, *changes: Change) -> None:
+    async def _mark_running(self, handled: int) -> None:
         def mark_running(state: pb.Promotion) -> None:
             state.instances[self.node].running, state.instances[self.node].handled = True, handled
 
-        await self.state.change(mark_running, *changes)
+        await self.state.change(mark_running, notify("post", "start", self.node))
         self.service.update_record(is_running=True, handled=handled)
         self.problem, self._failed_checks, self._check_at = "", 0, -math.inf
 
@@ -369,28 +367,6 @@ class Instance:
             await self.state.change(join)
         if not was_current and self.node in self.state.record.current:
             self.record_event("InstanceJoined", self.state.record.primary)
-
-    async def _adopt_unpromoted(self) -> None:
-        """Take over an unpromoted instance that another cluster manager has started, without restarting it."""
-        if self.state.instance(self.node).term:  # hasys has run it since.
-            self._was_checked = True
-        elif self.has_primary:
-            term = self.state.record.term
-            if (await self.service.run("monitor", mode=Mode.READ_ONLY)).code in UNPROMOTED_CODES:
-                await self.take_running_service()
-                await self._join(term)
-            self._was_checked = True
-
-    async def take_running_service(self) -> None:
-        """Make a service that another cluster manager has started this instance. Hold :attr:`control`."""
-        self.service.begin()
-        try:
-            await self.service.collect_processes()
-        except HasysError:
-            self.service.delete_record()
-            raise
-        await self._mark_running(last_sequence(self.state.value))
-        await self.service.run("monitor")  # Agents restore their attributes in a probe.
 
     # ------------------------------------------------------------ notifications
     async def announce(self, *changes: Change, epoch: int = 0, timeout: float = BARRIER_SECONDS) -> None:

@@ -271,7 +271,7 @@ class PromotableService:
         self.update_record(manifest=encode_resource(self.resource), is_running=False, has_processes=False)
 
     async def collect_processes(self) -> None:
-        """Move the processes that ``su`` or another cluster manager has put elsewhere into the instance's cgroup.
+        """Move the processes that ``su`` has put into a login session into the instance's cgroup.
 
         Raise ``PermanentError`` if a systemd unit owns one of them, because a fence would not reach it.
         """

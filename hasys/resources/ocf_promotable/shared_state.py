@@ -42,10 +42,6 @@ class GroupState:
     """The node that is stopping the group gracefully, or ""."""
     loss_accepted_epoch: int = 0
     is_in_maintenance: bool = False
-    is_changing_manager: bool = False
-    """Whether the group is being taken over from another cluster manager, or handed back."""
-    was_adopted: bool = False
-    """Whether the resource came from another cluster manager, whose instances may still be running."""
 
 
 class SharedState:

@@ -139,7 +139,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "resources/ocf_promotable/", "reconciler/replicas/ocf_promotable.py", "resources/registry.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/promotion_updates.py",
         "store/backup_restore.py", "store/leader/cluster_status_builder.py",
-        "store/leader/placement_input_conversion.py",
+        "store/leader/placement_input_conversion.py", "cli/output/lost_node_state_masking.py",
     ),
     # 'hasys protect' proposes a command that routes UDP replies.
     "Command": ("cli/commands/protect/proposal.py",),

@@ -24,7 +24,7 @@ NODES = ("n1", "n2")
 def state() -> pb.Promotion:
     """Return the state in which n1 is promoted and n2 follows it."""
     instances = {node: pb.PromotableInstance(data=CURRENT, running=True, term=2) for node in NODES}
-    return pb.Promotion(term=2, primary="n1", promoted=True, instances=instances)
+    return pb.Promotion(term=2, primary="n1", epoch=1, promoted=True, instances=instances)
 
 
 def run(state: pb.Promotion, line: str, node: str = "n2", mode: Mode = Mode.NORMAL) -> Response:
@@ -129,4 +129,5 @@ def test_primary_drops_instances_that_are_lost_restarted_or_follow_an_earlier_pr
     state.term += 1
     assert shared_state.find_departed(state, GroupState(NODES)) == ["n2"]
     shared_state.drop(state, ["n2"], GroupState(NODES))
-    assert (record_of(state).current, shared_state.find_departed(state, GroupState(NODES))) == ({"n1"}, [])
+    assert record_of(state).current == {"n1"}
+    assert shared_state.find_departed(state, GroupState(NODES)) == []
