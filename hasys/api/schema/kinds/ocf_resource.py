@@ -108,6 +108,11 @@ def _needs_node_fencing(resource: pb.OcfResource) -> bool:
 def _find_notes(resource: pb.OcfResource, group: pb.Group | None) -> Iterator[str]:
     if is_standard_agent(resource.spec.agent, ADDRESS_AGENTS):
         yield msg("ocf.prefer_virtual_ip", "use a VirtualIP instead, whose address the kernel blocks on a lost node")
+    is_mysql = resource.spec.promotable and is_standard_agent(resource.spec.agent, ("mariadb", "mysql"))
+    if is_mysql and resource.spec.parameters.get("binary", "mysqld_safe").endswith("_safe"):
+        yield msg(
+            "promotable.hidden_restart", "set the parameter binary to the server, because mysqld_safe hides a crash"
+        )
     stop_timeout = duration_field_seconds(resource.spec.timeouts, "stop")
     if group is not None and stop_timeout > (limit := duration_field_seconds(group.spec.failover, "stop_timeout")):
         yield msg(
