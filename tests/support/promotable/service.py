@@ -59,7 +59,7 @@ class PromotableService:
 
     def manifest(self) -> str:
         """Return the example, for the lab's nodes and address."""
-        text = (ROOT / f"examples/promotable-{self.product.name}.yaml").read_text()
+        text = (ROOT / f"examples/promotable/{self.product.name}.yaml").read_text()
         if "n3" in self.cluster.nodes:
             text = text.replace("priority: 50}", "priority: 50}, {name: n3, priority: 10}").replace("n1 n2", "n1 n2 n3")
         return re.sub(r"192\.0\.2\.\d+", VIP, text)

@@ -17,7 +17,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests import ROOT
 from tests.support.store.builders import CommandLog
 
-EXAMPLES = sorted((ROOT / "examples").glob("*.yaml"))
+EXAMPLES = sorted([*(ROOT / "examples").glob("*.yaml"), *(ROOT / "examples/promotable").glob("*.yaml")])
 
 
 @pytest.fixture(scope="module")

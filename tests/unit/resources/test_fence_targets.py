@@ -58,10 +58,8 @@ HINT = "a fence undoes addresses, processes and mounts alone: docs/development/R
 
 
 def example_resource(kind: str) -> Resource:
-    """Return the first resource of the given kind in the example manifests. Some need services of the agent."""
-    paths = sorted(
-        path for path in (ROOT / "examples").glob("*.yaml") if not path.stem.startswith(("bgp", "promotable"))
-    )
+    """Return the first resource of the given kind in the example manifests. A BGP address needs a daemon."""
+    paths = sorted(path for path in (ROOT / "examples").glob("*.yaml") if path.stem != "bgp")
     sources = [(path.name, path.read_text("utf-8")) for path in paths]
     resources = (kinds.unwrap_resource(obj) for source in sources for obj in load([source]).objects)
     return next(resource for resource in resources if resource is not None and kinds.kind_name(resource) == kind)
