@@ -320,6 +320,8 @@ class Group:
     """For a farm instance, the name of its farm. An instance has exactly one node, which never changes."""
     drain: float = 60.0
     """For a farm and its instances, the seconds that existing connections get to finish when a node leaves."""
+    has_address: bool = True
+    """Whether the group has a VirtualIP. A farm without one has no clients to admit or to drain."""
     needs: tuple[str, ...] = ()
     rules: PlacementRules = PlacementRules()
     stop_timeout: float = 60.0

@@ -41,6 +41,8 @@ def explain_not_serving(instance: Group, view: ClusterView) -> str:
     """Return why the instance cannot serve clients now, or "" if it can."""
     if reason := explain_not_ready(instance, view):
         return reason
+    if not instance.has_address:
+        return ""
     info = view.nodes[instance.candidates[0].node]
     is_admitting = instance.name in info.seen.serving or not has_recent_contact(
         info, view
@@ -271,6 +273,7 @@ def drain_deadline(instance: Group, view: ClusterView) -> float:
     if (
         farm is None
         or farm.assignment.stopped
+        or not instance.has_address
         or not is_serving(instance, view)
         or not _is_other_instance_serving(instance, farm, view)
     ):

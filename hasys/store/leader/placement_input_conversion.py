@@ -107,6 +107,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         needs_gateway=spec.network.gateway == pb.GroupNetwork.Check,
         deleting=group.metadata.HasField("deleting"),
         resources=tuple(resource_of(ref, obj) for ref, obj in sorted(members.items()) if ref.kind in RESOURCE_KINDS),
+        has_address=any(ref.kind == "VirtualIP" for ref in members),
         findings=tuple(finding for _, obj in sorted(members.items()) for finding in monitor_failures_of(obj)),
         unmet_preconditions=group_move_precondition_check.unmet_preconditions(group, members),
         record=group_record(group.status),

@@ -56,6 +56,19 @@ def test_draining_node_stops_when_connections_end_or_time_out(connected: bool, s
     assert farms.drain_deadline(leaving.groups["web@n2"], leaving) == NOW + stops_after
 
 
+def test_instance_without_address_serves_once_it_runs_and_stops_without_draining() -> None:
+    """The guard reports only the instances that have an address."""
+    view = make_view(EVEN_SHARES)
+    view = replace(
+        view,
+        nodes={name: with_changes(node, serving=frozenset()) for name, node in view.nodes.items()},
+        groups={name: replace(group, has_address=False) for name, group in view.groups.items()},
+    )
+    assert farms.is_serving(view.groups["web@n2"], view)
+    assert farms.has_drain_time_elapsed(view.groups["web@n2"], view)
+    assert not farms.is_serving(replace(make_instance("n2", ResourceState.FAILED), has_address=False), view)
+
+
 @proves("E2")
 def test_returning_node_gets_buckets_after_previous_change_completes() -> None:
     two_nodes = distribute_buckets(EVEN_SHARES, {"n1": 1, "n3": 1})
