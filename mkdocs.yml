@@ -187,6 +187,7 @@ nav:
       - Behavior:
           - reference/directories.md
           - reference/postgresql-settings.md
+          - reference/pacemaker.md
           - reference/patroni.md
           - reference/sites.md
           - reference/placement.md
