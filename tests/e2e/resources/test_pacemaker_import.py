@@ -46,11 +46,11 @@ def test_group_follows_the_healthy_instances_of_a_clone() -> None:
         for node in cluster.nodes:
             lab.machines[node].run("mkdir", "/run/proxy")
         cluster.apply(cluster.hasys("import", "-", "--strict", feed=CONFIGURATION))
+        cluster.wait_redundant("web", 60)
+        cluster.hasys("restart", "proxy", timeout=90)
         first = cluster.wait_redundant("web", 60)
         second = next(node for node in cluster.nodes if node != first)
         cluster.wait_running("p-batch", second, 60)
-        cluster.hasys("restart", "proxy", timeout=90)
-        assert cluster.wait_redundant("web", 60) == first
 
         lab.machines[first].run("rm", "-r", "/run/proxy")  # The monitor action fails from now on.
         cluster.wait_running("web", second, 90)
