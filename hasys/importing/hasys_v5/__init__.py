@@ -22,6 +22,7 @@ _SECONDS_PATTERN = re.compile(r"\d{1,5}(\.\d{1,3})?")
 _DISABLED_VALUES = ("", "0", "n", "no", "off", "none", "false", "disable", "disabled")
 _INTERVAL_NAME = re.compile(r"HB_\w*(INTERVAL|TIME|PERIOD|CYCLE)\w*")
 _MISS_COUNT_NAME = re.compile(r"HB_\w*(COUNT|CNT|RETRY|MISS|FAIL|LIMIT)\w*")
+_SECRET_NAME = re.compile(r"PASS|PWD|SECRET|TOKEN|_PW\b", re.IGNORECASE)
 _MEMBER_VARIABLES = ("HB_GRPN", "HB_SYSN", "HB_TCPG", "HB_TCPH", "HB_TCPG1", "HB_TCPH1")
 """The variables for the group, this server, and the public and heartbeat addresses of both servers."""
 _VARIABLE_PREFIXES = ("HA_", "HB_", "HM_", "DSYNC_", "SHARED_DISK_", "FAILOVER_", "FCONDITION_")
@@ -88,7 +89,7 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
                     "line {line}: {name}={value}",
                     line=earlier.line,
                     name=setting.name,
-                    value=earlier.value,
+                    value=_printable_value(earlier),
                 ),
                 msg("import_v5.overridden", "overridden on line {line}", line=setting.line),
             )
@@ -116,11 +117,15 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
                 "line {line}: {name}={value}",
                 line=setting.line,
                 name=name,
-                value=setting.value,
+                value=_printable_value(setting),
             ),
             hint,
         )
     return result
+
+
+def _printable_value(setting: Assignment) -> str:
+    return "..." if _SECRET_NAME.search(setting.name) else setting.value
 
 
 def hint_for(name: str) -> str:

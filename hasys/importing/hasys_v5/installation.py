@@ -240,7 +240,12 @@ class _Installation:
         return True
 
     def _is_valid(self) -> bool:
-        objects = [obj for obj in self._result.objects if obj["kind"] in ("Group", *_PREREQUISITE_KINDS)]
+        """Return whether the addresses and disks are valid together."""
+        group = self._result.objects[0]
+        objects = [
+            {**group, "spec": {"nodes": group["spec"]["nodes"]}},  # Its other fields refer to monitors.
+            *(obj for obj in self._result.objects if obj["kind"] in _PREREQUISITE_KINDS),
+        ]
         self._validation_count += 1
         if self._validation_count > _MAX_VALIDATIONS:
             return False

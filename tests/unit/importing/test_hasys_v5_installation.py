@@ -39,6 +39,13 @@ def test_scripts_become_resources_in_their_start_order() -> None:
     assert not has_message("\n".join(result.skipped), "import_v5.disk_required")
 
 
+def test_addresses_are_found_beside_a_failover_condition() -> None:
+    settings = "FAILOVER_CONDITION_MANAGEMENT=/opt/check\nHA_DB_PASSWORD=s3cr3t\nHA_DB_PASSWORD=s3cr3t\n"
+    result = translate({"hasys_variable_opt.sh": settings, "up.sh": "ip addr add 192.0.2.5/24 dev eth0"})
+    assert [obj["kind"] for obj in result.objects] == ["Group", "Monitor", "VirtualIP"]
+    assert "s3cr3t" not in result.render_manifest("x")
+
+
 def test_every_file_is_mentioned() -> None:
     files = {**HA_SYS_INSTALLATION, "bin/daemon": None, "README": "text", "HA_APP_COMSRT.sh": "#!/bin/sh\n"}
     result = translate({**files})
