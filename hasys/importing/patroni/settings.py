@@ -35,6 +35,15 @@ class Setting:
     value: str | None
 
 
+class _ShallowLoader(yaml.SafeLoader):
+    """A loader that limits the nesting of brackets, for which PyYAML needs quadratic time."""
+
+    def fetch_flow_collection_start(self, token_class: type) -> None:
+        if self.flow_level >= _MAX_DEPTH:
+            raise yaml.MarkedYAMLError(problem_mark=self.get_mark())
+        super().fetch_flow_collection_start(token_class)
+
+
 class Settings:
     """The settings of one file that have not been translated or reported yet."""
 
@@ -46,7 +55,7 @@ class Settings:
     def parse(cls, text: str, source: str = "") -> Settings:
         """Parse a file, which ``source`` identifies in messages. Raise ``Refused`` unless it is a YAML mapping."""
         try:
-            root = yaml.compose(text, Loader=yaml.SafeLoader)
+            root = yaml.compose(text, Loader=_ShallowLoader)
             if not isinstance(root, yaml.MappingNode):
                 raise Refused(msg("import_patroni.not_a_mapping", "the file has no settings of Patroni"))
             return cls(_Flattener().flatten(root), source)
