@@ -57,7 +57,7 @@ def test_faults_between_objects_are_found_with_their_line(hasys: Run, tmp_path: 
 
 
 def test_groups_outside_the_input_are_listed_as_unchecked(hasys: Run) -> None:
-    text = unit("app", "stored") + manifest("Group", "shop", "nodes: [{name: n1}], needs: [db]")
+    text = unit("app", "stored") + manifest("Group", "shop", "nodes: [{name: n1}], needs: [db], placement: {with: db}")
     output = json.loads(hasys("apply", "-f", "-", "--offline", "-o", "json", text=text).stdout)
     assert output["offline"] is True
     assert [entry["action"] for entry in output["objects"]] == ["valid", "valid"]
