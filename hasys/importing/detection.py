@@ -27,11 +27,13 @@ _TESTS: dict[str, Callable[[str], object]] = {
     "patroni": patroni.is_configuration,
     "hasys-v5": hasys_v5.is_settings_file,
 }
+_MAX_EXAMINED_CHARS = 1 << 20
 _MAIN_FILES = ("keepalived.conf", "cib.xml", "patroni.yml", "patroni.yaml", "config.yml")
 
 
 def detect_text(text: str) -> list[str]:
     """Return the products whose configuration the text could be, beginning with the most likely."""
+    text = text[:_MAX_EXAMINED_CHARS]
     products = [product for product, test in _TESTS.items() if test(text)]
     # Statements of the crm shell such as "group" and "user" also occur in other files, so they decide only last.
     return products or (["pacemaker"] if pacemaker.looks_like_cib(text) or pacemaker.looks_like_crm(text) else [])

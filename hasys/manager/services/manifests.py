@@ -11,7 +11,7 @@ from hasys.api.schema.manifest import InvalidManifest, load
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.render import dump_yaml, to_json
 from hasys.api.schema.validation import check_object
-from hasys.importing import hasys_v5, keepalived
+from hasys.importing import detection, hasys_v5, keepalived
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
@@ -91,6 +91,15 @@ def _render_manifest(originals: Iterable[objects.Object]) -> pb.Manifest:
 
 
 def _translate_imported_config(request: pb.TranslateRequest) -> ImportResult:
+    products = detection.detect_text(request.text)
+    if products and not {"keepalived", "hasys-v5"} & set(products):
+        raise Refused(
+            msg(
+                "manager_api.import_needs_cli",
+                "this page cannot import the configuration of that product; use 'hasys import {product}'",
+                product=products[0],
+            )
+        )
     if request.product == "keepalived":
         return keepalived.translate(request.text, request.nodes)
     if request.product == "hasys-v5":

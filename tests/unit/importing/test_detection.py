@@ -64,6 +64,7 @@ def test_wrong_command_names_the_right_one(hasys: Run, product: str) -> None:
 
 def test_unknown_input_lists_the_commands(hasys: Run, tmp_path: Path) -> None:
     assert has_message(hasys("import", "-", *NODES, text="hello").stderr, "cli_import.undetected")
+    assert has_message(hasys("import", "-", *NODES, text="\n").stderr, "cli_import.empty")
     assert "No such file" in hasys("import", tmp_path / "missing.conf", *NODES).stderr
     assert hasys("import", "patrony", "x", *NODES).exit_code == exit_codes.USAGE
 

@@ -73,6 +73,12 @@ async def test_keepalived_config_is_translated_and_unsupported_lines_are_listed(
     assert any(has_message(line, "keepalived.disable_first") for line in result.notes)
 
 
+async def test_configuration_that_only_the_command_line_imports_is_refused() -> None:
+    request = pb.TranslateRequest(product="hasys-v5", text="<safe>\n</safe>\n", nodes=["n1"])
+    with pytest.raises(Refused, match=pattern("manager_api.import_needs_cli", product="safekit")):
+        await Manifests().translate(request, REQUESTER)
+
+
 async def test_translation_is_refused_when_nodes_are_missing_or_invalid() -> None:
     with pytest.raises(Refused, match=pattern("manager_api.nodes_missing")):
         await Manifests().translate(pb.TranslateRequest(product="keepalived"), REQUESTER)
