@@ -18,6 +18,7 @@ from hasys.linux.procfs import stat
 from hasys.ocf.environment import split_agent_name
 from hasys.ocf.metadata import Metadata
 from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.ocf.oracle_processes import find_command_line_pattern
 from hasys.v1 import objects_pb2 as pb
 
 PROC = Path("/proc")
@@ -96,6 +97,8 @@ def _find_processes(resource: pb.OcfResource, metadata: Metadata) -> set[int]:
     found = {
         pid for pid in parents if resource_type in (text := _read(f"{PROC}/{pid}/environ")) and variables.search(text)
     }
+    if command_line := find_command_line_pattern(resource.spec):
+        found |= {pid for pid in parents if command_line.match(_read(f"{PROC}/{pid}/cmdline"))}
     for path in find_pid_files(resource, metadata):
         if (match := re.match(r"\s*([0-9]{1,9})\b", _read(path))) and int(match[1]) in parents:
             found.add(int(match[1]))
