@@ -39,6 +39,7 @@ const RARELY_USED = new Set([
   'migration',
   'onStartFailure',
   'options',
+  'patroniChecks',
   'rebootFailedNode',
   'remoteSynchronous',
   'runsIn',
