@@ -195,7 +195,7 @@ monitoring: $(STAMP)  ## suite: the alert rules and the dashboard, checked with 
 MODULES := hasys/modules/library/*/test.yaml
 
 modules: $(STAMP)  ## suite: install modules with the real programs, then kill, move and power them off (root, long); TIMES=5 ARGS="-k redis"
-	@sh tools/debian.sh dnf rpm ovmf swtpm swtpm-tools $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
+	@sh tools/debian.sh curl resource-agents dnf rpm ovmf swtpm swtpm-tools $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
 	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/modules $(ARGS)
 
 GUESTS := qemu-system-x86 mmdebstrap flex bison bc xz-utils

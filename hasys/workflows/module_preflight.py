@@ -7,12 +7,14 @@ import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.kinds import KINDS, ref_of
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.modules import templates
 from hasys.modules.definition import Listener, Module, is_condition_met
 from hasys.modules.parameter_types import FALSE_WORDS
+from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.module_node_commands import run_on_node
 from hasys.workflows.per_site_virtual_ips import VirtualAddress
 
@@ -43,6 +45,19 @@ async def supports_new_features(cluster: Client) -> bool:
     """Return whether every member can replicate directories below /etc and monitor a service at its virtual IP."""
     clusters = (await cluster.list("Cluster")).objects
     return all(obj.cluster.status.level >= cluster_level.ROUTINE_OPERATIONS for obj in clusters)
+
+
+async def check_cluster_level(cluster: Client, definition: Module, objects: Iterable[pb.Object]) -> None:
+    """Raise :class:`Refused` if the module has a kind of object that not every member supports."""
+    needed = max(KINDS[ref_of(obj).kind].level for obj in objects)
+    if any(
+        max(obj.cluster.status.level, cluster_level.BASE_LEVEL) < needed
+        for obj in (await cluster.list("Cluster")).objects
+    ):
+        feature = msg(
+            "feature.module", "version {version} of module {name}", version=definition.version, name=definition.name
+        )
+        raise Refused(cluster_level.upgrade_required_message(feature, needed))
 
 
 def checks_address(values: Mapping[str, str]) -> bool:

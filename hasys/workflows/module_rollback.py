@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from hasys.api.client import Client
 
 
-SERVICE_KINDS = ("SystemdUnit", "Application", "Database", "PostgreSQL")
+SERVICE_KINDS = ("SystemdUnit", "Application", "Database", "PostgreSQL", "OcfResource")
 """The kinds of resource that run the service itself."""
 _MANAGED_DATA_KINDS = ("ReplicatedVolume", "SharedDisk", "PostgreSQL")
 """The kinds of resource after whose deletion the service would not find its current data by itself."""

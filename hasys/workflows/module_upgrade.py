@@ -109,12 +109,13 @@ def merge_objects(definition: Module, rendered: Sequence[pb.Object], stored: Sto
     kept = {ref: obj for ref, obj in others.items() if (ref.kind, ref.name) not in created}
     objects = [copy_object(obj) for obj in rendered]
     has_write_mode = any(parameter.name == WRITE_MODE_KEY for parameter in definition.parameters)
+    replaced = {ref.name: obj for ref, obj in others.items() if ref not in kept}
     for obj in objects:
         before = stored.members.get(ref_of(obj))
         if obj.HasField("group"):
             _keep_group_settings(obj.group, stored.group)
         else:
-            _keep_member_settings(obj, before, {ref.name for ref in kept})
+            _keep_member_settings(obj, before or replaced.get(ref_of(obj).name), {ref.name for ref in kept})
         is_mode_chosen = has_write_mode and ref_of(obj) == stored.data_directory
         if obj.HasField("replicated_directory") and before is not None and not is_mode_chosen:
             obj.replicated_directory.spec.write_mode = before.replicated_directory.spec.write_mode
@@ -217,12 +218,12 @@ def _keep_member_settings(obj: pb.Object, stored: pb.Object | None, kept_names: 
         obj.replicated_directory.spec.both_may_write |= before.replicated_directory.spec.both_may_write
     if stored is None:
         return
-    if obj.HasField("postgresql"):
+    if obj.HasField("postgresql") and stored.HasField("postgresql"):
         obj.postgresql.spec.shared_config = stored.postgresql.spec.shared_config
         obj.postgresql.spec.first_copy = stored.postgresql.spec.first_copy
         keep_replication_settings(obj.postgresql.spec, stored.postgresql.spec)
-    if stored.postgresql.spec.HasField("backup") and not obj.postgresql.spec.HasField("backup"):
-        obj.postgresql.spec.backup.CopyFrom(stored.postgresql.spec.backup)
+        if stored.postgresql.spec.HasField("backup") and not obj.postgresql.spec.HasField("backup"):
+            obj.postgresql.spec.backup.CopyFrom(stored.postgresql.spec.backup)
     metadata(obj).labels.update({**metadata(stored).labels, **metadata(obj).labels})
     resource, stored_resource = unwrap_resource(obj), unwrap_resource(stored)
     if resource is not None and stored_resource is not None:

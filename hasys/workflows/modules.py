@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.render import to_yaml
-from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg, transform_keeping_codes
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.modules import templates
 from hasys.modules.definition import Module, is_condition_met
@@ -71,9 +71,13 @@ class InstallPlan:
     obsolete: Sequence[Ref] = ()
     """The objects that an upgrade deletes."""
     restart_on: str = ""
-    """The node on which an upgrade restarts the group, because it adds or removes a replicated directory."""
+    """The node on which an upgrade restarts the group, for ``replaces_service`` or ``changes_directories``."""
     released: Sequence[str] = ()
     """The directories that an upgrade stops replicating."""
+    replaces_service: bool = False
+    """Whether an upgrade deletes a resource that runs the service, which must stop before its successor starts."""
+    changes_directories: bool = False
+    """Whether an upgrade adds or removes a replicated directory."""
 
 
 async def select_nodes_and_saved_values(
@@ -164,6 +168,7 @@ async def plan_install(
         volume = await module_volume_setup.plan_volume(cluster, group, values, nodes, on_progress)
         values["device"] = volume.plan.device
     created = load_manifest(definition, _render(definition, values, group, nodes, addresses)).objects
+    await module_preflight.check_cluster_level(cluster, definition, created)
     record = {**values, module_upgrade.OBJECTS_KEY: module_upgrade.format_object_list(created)}
     text = _render(definition, record, group, nodes, addresses)
     if stored is None:
@@ -182,11 +187,14 @@ async def plan_install(
                 group=group,
             )
         )
-    restart_on = stored.active if directories != stored.directories else ""
+    replaces_service = any(ref.kind in module_rollback.SERVICE_KINDS for ref in merged.obsolete)
+    changes_directories = directories != stored.directories
+    restart_on = stored.active if changes_directories or replaces_service else ""
     released = sorted(stored.directories - directories)
     return InstallPlan(
-        definition, nodes, values, text, addresses, None, (), True, warnings, merged.obsolete, restart_on, released
-    )
+        definition, nodes, values, text, addresses, None, (), True, warnings, merged.obsolete, restart_on, released,
+        replaces_service, changes_directories,
+    )  # fmt: skip
 
 
 def render_requirements(
@@ -196,8 +204,11 @@ def render_requirements(
 
     Requirements that depend on the ``unanswered`` parameters are left out.
     """
+    variables = {**values, "group": group}
     return {
-        templates.render_command(definition, need.test, {**values, "group": group}): need.message
+        templates.render_command(definition, need.test, variables): transform_keeping_codes(
+            need.message, lambda text: templates.substitute_placeholders(text, variables)
+        )
         for need in definition.requirements
         if is_condition_met(need.when, values)
         and (templates.parameters_used(definition, need.test) | need.when.keys()).isdisjoint(unanswered)

@@ -358,9 +358,12 @@ def test_service_gets_separate_address_at_remote_site_and_stores_it(
     assert objects[0].group.spec.module.answers["site-address"] == "busan=198.51.100.9/24"
 
 
-def test_show_does_not_list_a_conditional_parameter_as_required(hasys: Run) -> None:
-    rows = {row[0]: row for line in hasys("module", "show", "mariadb").stdout.splitlines() if (row := line.split())}
-    assert (rows["address"][2], rows["cloud-servers"][2]) == ("required", "conditional")
+def test_show_does_not_list_a_conditional_parameter_as_required(hasys: Run, tmp_path: Path) -> None:
+    parameters = "[{name: address, type: address}, {name: gateway, when: {address: '*'}}]"
+    (tmp_path / "module.yaml").write_text(f"{{name: shop, version: '1', parameters: {parameters}}}")
+    (tmp_path / "objects.yaml").touch()
+    rows = {row[0]: row for line in hasys("module", "show", tmp_path).stdout.splitlines() if (row := line.split())}
+    assert (rows["address"][2], rows["gateway"][2]) == ("required", "conditional")
 
 
 def test_preview_as_json_changes_nothing_and_pins_the_installation(

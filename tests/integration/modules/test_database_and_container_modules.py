@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pwd
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,7 +14,6 @@ import yaml
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
-from hasys.model.service_not_ready_detection import NOT_READY_STATUS
 from hasys.modules import templates
 from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
 from hasys.resources.driver import Driver
@@ -38,6 +36,8 @@ def stop_timeout(obj: pb.Object) -> float:
             return duration_field_seconds(obj.systemd_unit.spec, "stop_timeout")
         case "Database":
             return duration_field_seconds(obj.database.spec, "stop_timeout")
+        case "OcfResource":
+            return duration_field_seconds(obj.ocf_resource.spec.timeouts, "stop")
         case "Application":
             spec = obj.application.spec
             migration = duration_field_seconds(spec.migration, "timeout") if spec.HasField("migration") else 0
@@ -74,7 +74,6 @@ class StubPrograms:
         base_dir = str(self.base_dir)
         environment = {
             "PATH": f"{base_dir}/bin:/usr/bin:/bin",
-            "ORACLE_HOME": base_dir,
             "TB_HOME": base_dir,
             "TB_SID": self.sid,
         }
@@ -95,35 +94,6 @@ class StubPrograms:
 @pytest.fixture
 def programs(tmp_path: Path) -> StubPrograms:
     return StubPrograms(tmp_path)
-
-
-@pytest.mark.parametrize(
-    ("output", "status"),
-    [
-        ("OPEN", 0),
-        ("MOUNTED", NOT_READY_STATUS),
-        ("OPEN MIGRATE", NOT_READY_STATUS),
-        ("ERROR:\nORA-00020: maximum number of processes (300) exceeded", NOT_READY_STATUS),
-        ("ERROR at line 1:\nORA-01034: ORACLE not available", 1),
-        ("", 1),
-    ],
-)
-def test_oracle_runs_only_when_its_instance_is_open(programs: StubPrograms, output: str, status: int) -> None:
-    programs.add("sqlplus", f"grep -qF 'select status from v$instance;' && echo '{output}'")
-    parameters = {**parameter_combinations(builtin_modules()["oracle"])[0], "user": pwd.getpwuid(os.geteuid()).pw_name}
-    (server,) = (obj.database.spec for obj in render_objects("oracle", parameters) if ref_of(obj).kind == "Database")
-    programs.add("setpriv", 'shift 3; exec "$@"')
-    assert programs.run(*server.status).returncode == status
-
-
-@pytest.mark.parametrize(("error", "status", "attempts"), [("ORA-01081", 0, 2), ("ORA-00205", 1, 1)])
-def test_oracle_forces_startup_only_over_stale_instance(
-    programs: StubPrograms, error: str, status: int, attempts: int
-) -> None:
-    programs.add("lsnrctl")
-    programs.add("sqlplus", f"grep -qx 'startup force' || {{ echo {error}; exit 1; }}")
-    assert programs.run_script("oracle", "start.sh").returncode == status
-    assert sum(call.startswith("sqlplus") for call in programs.calls) == attempts
 
 
 @pytest.fixture
@@ -222,13 +192,6 @@ def test_stopping_k3s_terminates_its_pods_and_unmounts_only_their_mounts(
         "umount /var/lib/kubelet/pods/1/volumes/a",
         "umount /run/k3s/containerd/1/rootfs",
     ]
-
-
-def test_oracle_does_not_abort_a_running_instance(programs: StubPrograms) -> None:
-    programs.add("lsnrctl")
-    programs.add("pgrep")
-    programs.add("sqlplus", "grep -qx 'startup force' || { echo ORA-01081; exit 1; }")
-    assert programs.run_script("oracle", "start.sh").returncode == 1
 
 
 @pytest.mark.parametrize("module", ["oracle", "tibero", "altibase"])

@@ -13,14 +13,17 @@ import pytest
 from hasys.api.client import Client
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.manifest import load
+from hasys.model.cluster_level import MIGRATION_LEVEL
 from hasys.model.errors import Refused, TimedOut
-from hasys.modules.builtin import builtin_modules
+from hasys.modules.builtin import builtin_modules, find_shared_part
+from hasys.modules.definition import Module, parse_module
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import modules
 from hasys.workflows.module_preflight import may_accept_clients
 from hasys.workflows.module_upgrade import OBJECTS_KEY
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
+from tests import ROOT
 from tests.support.cli import virtual_time
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.messages import has_message, pattern
@@ -338,3 +341,41 @@ def test_upgrade_is_refused_if_its_monitor_would_restart_a_running_service(serve
     with pytest.raises(Refused, match=pattern("module_install.monitor_would_fail", name="db-answers")):
         install(servers, {"port": "3307"}, is_upgrade=True)
     assert servers.history == []
+
+
+def plan_oracle(servers: Servers, module: Module, *, is_upgrade: bool = False) -> modules.InstallPlan:
+    values = {parameter.name: parameter.default for parameter in module.parameters if not parameter.when}
+    values |= {"address": "192.0.2.9/24", "data": "disk", "device": "/dev/sdb"}
+    cluster = cast(Client, servers)
+    return virtual_time.run(modules.plan_install(cluster, module, "db", ["n1", "n2"], values, is_upgrade=is_upgrade))
+
+
+def test_upgrade_that_replaces_the_service_stops_the_group_and_keeps_the_users_settings(servers: Servers) -> None:
+    directory = ROOT / "tests/data/modules/oracle-3"
+    files = {str(path.relative_to(directory)): path.read_text() for path in directory.rglob("*.*")}
+    cluster = cast(Client, servers)
+    virtual_time.run(
+        modules.execute_install(cluster, plan_oracle(servers, parse_module(files, "", find_shared_part)), 60)
+    )
+    servers.objects |= {ref_of(obj): obj for obj in load([("own", ADDITIONS)]).objects}
+    servers.objects[Ref("Database", "db", "db-server")].database.spec.after.append("db-ip-backup")
+    servers.group.status.assignment.node = "n2"
+    servers.history.clear()
+    upgrade = plan_oracle(servers, builtin_modules()["oracle"], is_upgrade=True)
+    virtual_time.run(modules.execute_install(cluster, upgrade, 60))
+    assert servers.history == ["Stop", "apply", "Start n2"]
+    assert Ref("Database", "db", "db-server") not in servers.objects
+    assert "db-ip-backup" in servers.objects[Ref("OcfResource", "db", "db-server")].ocf_resource.spec.after
+
+
+def test_module_with_a_kind_that_some_member_lacks_is_refused(servers: Servers) -> None:
+    cluster = pb.Cluster(status=pb.ClusterStatus(level=MIGRATION_LEVEL - 1))
+    servers.objects[Ref("Cluster", "", "demo")] = pb.Object(cluster=cluster)
+    with pytest.raises(Refused, match=pattern("cluster_level.unsupported", level=MIGRATION_LEVEL)):
+        plan_oracle(servers, builtin_modules()["oracle"])
+
+
+def test_missing_agents_are_found_before_anything_changes(servers: Servers) -> None:
+    servers.failing = ("n2", "test -x oralsnr")
+    with pytest.raises(Refused, match=r"n2: .*install resource-agents"):
+        plan_oracle(servers, builtin_modules()["oracle"])

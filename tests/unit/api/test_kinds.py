@@ -133,6 +133,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "ocf/",
         "api/client/__init__.py",
         "api/server/ocf_agents.py",
+        "workflows/module_rollback.py",
         "workflows/ocf_check.py",
         "node/doctor/ocf.py",
         # A promotable resource has an instance on each node, with a record and reports of its own.

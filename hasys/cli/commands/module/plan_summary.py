@@ -57,7 +57,17 @@ def print_install_summary(plan: InstallPlan, group: str, manifests: Manifests) -
 
 def print_restart_notice(plan: InstallPlan, group: str) -> None:
     """Say that an upgrade restarts the group, if it does."""
-    if plan.restart_on:
+    if plan.restart_on and plan.replaces_service:
+        print_message(
+            msg(
+                "cli_module.plan_replace",
+                "The resource that runs the service is replaced, so group {group} will be restarted on {node}, and "
+                "its clients are disconnected.",
+                group=group,
+                node=plan.restart_on,
+            )
+        )
+    if plan.restart_on and plan.changes_directories:
         print_message(
             msg(
                 "cli_module.plan_restart",

@@ -1,9 +1,9 @@
 name: oracle
-version: "3"
+version: "4"
 title: {en: Oracle Database, ko: Oracle Database}
 about:
-  en: "Based on Oracle's documentation; this module is untested. The parameter file and listener.ora must be the same on all servers, with the virtual IP in listener.ora."
-  ko: "Oracle 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 파라미터 파일과 listener.ora는 모든 노드에서 같아야 하고, listener.ora에는 대표 IP를 쓰십시오."
+  en: "Uses the OCF agents oracle and oralsnr; this module is untested with Oracle itself. The parameter file, listener.ora and tnsnames.ora must be the same on all servers, with the virtual IP in the last two."
+  ko: "OCF 에이전트 oracle과 oralsnr을 사용하며, 실제 Oracle로는 테스트하지 않은 모듈입니다. 파라미터 파일, listener.ora, tnsnames.ora는 모든 노드에서 같아야 하고, listener.ora와 tnsnames.ora에는 대표 IP를 쓰십시오."
 include: [storage, cloud, address-check]
 parameters:
   - name: address
@@ -27,6 +27,17 @@ parameters:
     type: port
     default: "1521"
     title: {en: Port, ko: 포트}
+  - name: monitor-user
+    default: "C##OCFMON"
+    title: {en: "Database account that the agent creates for its checks", ko: "에이전트가 점검용으로 만드는 데이터베이스 계정"}
+    help:
+      en: "The name must begin with C## in a container database, and must not in any other. The account can only log in and read v$instance."
+      ko: "컨테이너 데이터베이스에서는 이름이 C##으로 시작해야 하고, 그 밖에서는 그러면 안 됩니다. 이 계정은 로그인과 v$instance 조회만 할 수 있습니다."
+  - name: secret-file
+    type: path
+    default: /etc/hasys/oracle.secret
+    advanced: true
+    title: {en: "File on every server with that account's password", ko: "모든 노드에 있는, 그 계정의 비밀번호 파일"}
   - name: data
     type: choice
     of: [volume, disk]
@@ -40,5 +51,17 @@ needs:
     else: the installation directory does not exist
   - test: [pgrep, --version]
     else: "pgrep is missing: install procps"
+  - test: [sh, -c, 'cd /usr/lib/ocf/resource.d/heartbeat && test -x oracle && test -x oralsnr']
+    else: the OCF agents oracle and oralsnr are missing
+    install: [resource-agents]
+  - test: [sh, -c, 'cd "$0/bin" && test -x sqlplus && test -x lsnrctl && test -x tnsping', <home>]
+    else: "<home>/bin lacks sqlplus, lsnrctl or tnsping"
+  # TNS-03505 means that the name is unknown. Other errors are expected while the listener is stopped.
+  - test: [sh, -c, '! ORACLE_HOME=$1 TNS_ADMIN=$1/network/admin runuser -u "$0" -- timeout 10 "$1/bin/tnsping" "$2" | grep TNS-03505', <user>, <home>, <sid>]
+    else: "the agent oralsnr checks the listener with 'tnsping <sid>'; add <sid> with the virtual IP to <home>/network/admin/tnsnames.ora"
+  - test: [sh, -c, 'grep -q "^monpassword=." "$0" && find -L "$0" -user root ! -perm /077 | grep -q .', <secret-file>]
+    else: "the agent oracle creates the database account <monitor-user> for its checks; choose a password, and write monpassword=PASSWORD into <secret-file> on every server, with owner root and mode 600"
+  - test: [sh, -c, <file:check_account.sh>, check, <user>, <home>, <sid>, <monitor-user>]
+    else: "the database would reject the account name <monitor-user>; add --set monitor-user=C##OCFMON for a container database, or --set monitor-user=OCFMON for any other"
 prepare:
   - run: [sh, -c, '! pgrep -f "^(ora|xe|db)_pmon_$0 *\$" || { echo "shut the database down first"; exit 1; }', <sid>]

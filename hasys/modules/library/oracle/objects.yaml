@@ -9,20 +9,30 @@ metadata: {name: <group>-ip, group: <group>}
 spec: {address: <address>}
 ---
 apiVersion: hasys/v1
-kind: Database
-metadata: {name: <group>-server, group: <group>}
+kind: OcfResource
+metadata: {name: <group>-listener, group: <group>}
 spec:
   after: [<group>-data, <group>-ip]
-  env: {ORACLE_HOME: <home>, ORACLE_SID: <sid>}
-  # runuser applies the user's limits.conf and stays in the control group that fencing kills.
-  start: [runuser, -u, <user>, --, sh, -c, <file:start.sh>, start]
-  stop: [runuser, -u, <user>, --, sh, -c, <file:stop.sh>, stop]
-  # This uses setpriv, because runuser would log a session for each check.
-  status: [sh, -c, 'exec setpriv --reuid="$0" --regid="$(id -g "$0")" --init-groups sh -c "$1"', <user>, <file:status.sh>]
-  checkInterval: 30s                  # Each check is a SYSDBA login, which Oracle audits.
-  statusTimeout: 1m
-  startTimeout: 30m                   # Includes crash recovery.
-  stopTimeout: 5m
+  agent: ocf:heartbeat:oralsnr
+  parameters: {sid: "<sid>", home: <home>, user: "<user>"}
+  timeouts: {stop: 30s}
+---
+apiVersion: hasys/v1
+kind: OcfResource
+metadata: {name: <group>-server, group: <group>}
+spec:
+  after: [<group>-data, <group>-listener]     # The database registers with the listener when it starts.
+  agent: ocf:heartbeat:oracle
+  parameters:
+    sid: "<sid>"
+    home: <home>
+    user: "<user>"
+    monuser: "<monitor-user>"
+    monprofile: "<monitor-user>PROFILE"
+    shutdown_method: immediate
+  secretFile: <secret-file>
+  checkInterval: 30s
+  timeouts: {start: 30m, stop: 5m, monitor: 1m}       # The start includes crash recovery.
 ---
 apiVersion: hasys/v1
 kind: Monitor
@@ -31,4 +41,4 @@ spec:
   tcp: {port: <port>}
   atVirtualIP: <check-address>
   action: Restart
-  restart: {resource: <group>-server, startTime: 2m}
+  restart: {resource: <group>-listener, startTime: 2m}

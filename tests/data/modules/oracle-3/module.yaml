@@ -1,0 +1,44 @@
+name: oracle
+version: "3"
+title: {en: Oracle Database, ko: Oracle Database}
+about:
+  en: "Based on Oracle's documentation; this module is untested. The parameter file and listener.ora must be the same on all servers, with the virtual IP in listener.ora."
+  ko: "Oracle 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 파라미터 파일과 listener.ora는 모든 노드에서 같아야 하고, listener.ora에는 대표 IP를 쓰십시오."
+include: [storage, cloud, address-check]
+parameters:
+  - name: address
+    type: address
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
+  - name: home
+    type: path
+    default: /opt/oracle/product/19c/dbhome_1
+    title: {en: Installation directory on every server, ko: 모든 노드의 설치 디렉터리}
+  - name: sid
+    default: ORCL
+    title: {en: Database name, ko: 데이터베이스 이름}
+  - name: user
+    default: oracle
+    title: {en: Operating system user that owns the database, ko: 데이터베이스를 소유한 운영 체제 사용자}
+  - name: folder
+    type: directory
+    default: /srv/oracle
+    title: {en: "Directory for the data, control and log files", ko: "데이터, 컨트롤, 로그 파일이 있는 디렉터리"}
+  - name: port
+    type: port
+    default: "1521"
+    title: {en: Port, ko: 포트}
+  - name: data
+    type: choice
+    of: [volume, disk]
+    default: volume
+    title: {en: Storage type, ko: 스토리지 유형}
+    help:
+      en: "volume: DRBD replicates a local disk between the servers (create it with 'hasys volume create'). disk: all servers share one disk (SAN)."
+      ko: "volume: DRBD가 노드 간에 로컬 디스크를 복제합니다('hasys volume create'로 만듭니다). disk: 모든 노드가 디스크 하나를 공유합니다(SAN)."
+needs:
+  - test: [test, -d, <home>]
+    else: the installation directory does not exist
+  - test: [pgrep, --version]
+    else: "pgrep is missing: install procps"
+prepare:
+  - run: [sh, -c, '! pgrep -f "^(ora|xe|db)_pmon_$0 *\$" || { echo "shut the database down first"; exit 1; }', <sid>]
