@@ -12,6 +12,7 @@ from itertools import count
 from typing import TypeVar
 
 from hasys.api.client.resumable_watch import event_position
+from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.api.schema.kinds import KINDS, Ref, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
@@ -73,7 +74,7 @@ def problem_level(view: api.GroupView) -> int | None:
     - 3: The group is down.
     - None: The group is in transition, so its level is not known yet.
     """
-    if view.stopped:
+    if view.stopped or is_with_other_manager(view):
         return 0
     if view.phase in ("Starting", "Stopping", "FailingOver"):
         return None

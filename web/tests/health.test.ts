@@ -18,6 +18,17 @@ test('the condition of a group reflects its worst problem', () => {
   expect(getGroupCondition(makeGroup({ phase: 'Stopped', stopped: true }))).toBe('stopped')
 })
 
+test('a group whose service is with another manager is not shown as down', () => {
+  const getCondition = (phase: string) =>
+    getGroupCondition(makeGroup({ phase: 'Stopped', adoption: { phase } }))
+  expect(['Pausing', 'Resuming', 'Reverted', 'Adopted'].map(getCondition)).toEqual([
+    'moving',
+    'moving',
+    'stopped',
+    'failed',
+  ])
+})
+
 test('a group that serves without a quorum is not shown as down', () => {
   expect(getGroupCondition(makeGroup({ phase: 'Degraded', redundant: false, heldBy: 'n2' }))).toBe('alone')
 })

@@ -14,6 +14,7 @@ from typing import NoReturn
 
 import click
 
+from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import group_option
@@ -50,6 +51,9 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[M
         yield MonitoringPluginStatus.CRITICAL, "no majority: failover is not possible"
     for group in status.groups:
         if group.stopped:
+            continue
+        if is_with_other_manager(group):
+            yield MonitoringPluginStatus.WARNING, f"{group.name} is not managed by hasys: {group.reason}"
             continue
         detail = f": {group.reason}" if group.reason else ""
         if group.phase not in (Phase.RUNNING, *_WARNING_PHASES):

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
@@ -170,7 +171,7 @@ def _group_condition_with_quorum(
 ) -> Condition | None:
     group, update = cluster.outages.groups.get(name), cluster.state.group(name)
     text = describe_group(cluster, name)
-    if group is None or update is None or update.view.stopped:
+    if group is None or update is None or update.view.stopped or is_with_other_manager(update.view):
         return Condition(manager_event_reasons.GROUP_RECOVERED, text) if current else None
     view = update.view
     if is_serving(view):

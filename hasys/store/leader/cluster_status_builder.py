@@ -10,6 +10,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import differences, protobuf_time_conversion
+from hasys.api.schema.adoption_view import summarize_adoption
 from hasys.api.schema.displayed_status import displayed_state_and_node, effective_role
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
 from hasys.api.schema.monitor_validation import monitor_type
@@ -273,6 +274,7 @@ class StatusBuilder:
             paused_until=status.paused_until if status.HasField("paused_until") else None,
             drill=status.drill if status.HasField("drill") else None,
             drill_overdue=inputs.drill_overdue,
+            adoption=summarize_adoption(status.adoption),
             planned=[
                 api.PlannedView(
                     operation=op.name, type=op.type.value, node=op.node, at=Timestamp(seconds=op.at),

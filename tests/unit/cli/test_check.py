@@ -42,6 +42,7 @@ def test_healthy_cluster_is_ok(hasys: Run, view: api.StatusResponse) -> None:
         (lambda v: setattr(v.groups[0], "phase", "Failed"), 2, "web is Failed"),
         (lambda v: setattr(v.groups[0], "phase", "Degraded"), 1, "web is Degraded"),
         (lambda v: setattr(v.groups[0], "redundant", False), 1, "web would not survive"),
+        (lambda v: setattr(v.groups[0].adoption, "phase", "Reverted"), 1, "web is not managed by hasys"),
         (lambda v: setattr(v.groups[0], "paused", True), 1, "automatic failover is paused"),
         (lambda v: setattr(v.cluster, "quorum", False), 2, "no majority"),
         (lambda v: setattr(v.nodes[1], "state", "Lost"), 1, "n2 is Lost"),

@@ -1,6 +1,7 @@
 import { Link } from 'wouter'
 import { AcknowledgeButton } from '../components/AcknowledgeButton'
 import { ActionMenu } from '../components/ActionMenu'
+import { AdoptionPanel } from '../components/AdoptionPanel'
 import { DatabasePanel } from '../components/DatabasePanel'
 import { DifferencesPanel } from '../components/DifferencesPanel'
 import { DrillPanel } from '../components/DrillPanel'
@@ -28,6 +29,7 @@ import type { Event } from '../generated/hasys/v1/objects_pb'
 import { useFailoverText } from '../i18n/failoverText'
 import { useI18n } from '../i18n/format'
 import { getGroupActions } from '../state/actions'
+import { getProductName, isInHandover, isWithOtherManager } from '../state/adoption'
 import { displayName } from '../state/displayName'
 import { canFailOver, getGroupCondition, needsAttention } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
@@ -75,7 +77,11 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
         technicalName={view.name}
         state={
           <>
-            <Health condition={unreachable ? 'silent' : getGroupCondition(view)} />
+            <Health condition={unreachable ? 'silent' : getGroupCondition(view)}>
+              {!unreachable && isWithOtherManager(view)
+                ? t('adoption.otherManager', { product: getProductName(view.adoption?.product ?? '') })
+                : undefined}
+            </Health>
             {needsAttention(getGroupCondition(view)) && !unreachable && (
               <AcknowledgeButton
                 cluster={cluster.id}
@@ -100,7 +106,10 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       />
       <QuorumAlert cluster={cluster} />
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
-      <StatusSummary clusterId={cluster.id} details={details} view={view} unreachable={unreachable} />
+      {view.adoption && isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}
+      {!isWithOtherManager(view) && (
+        <StatusSummary clusterId={cluster.id} details={details} view={view} unreachable={unreachable} />
+      )}
       <GroupPicture
         cluster={cluster}
         details={details}
@@ -135,9 +144,11 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       )}
       <MetricCharts cluster={cluster.id} group={view.name} active={view.active} />
       <div className="tiles">
-        <Panel title={t('group.protection')}>
-          <ProtectionChecklist cluster={cluster} view={view} group={stored?.group} />
-        </Panel>
+        {!isWithOtherManager(view) && (
+          <Panel title={t('group.protection')}>
+            <ProtectionChecklist cluster={cluster} view={view} group={stored?.group} />
+          </Panel>
+        )}
         <Panel
           title={t('group.monitors')}
           aside={
@@ -160,6 +171,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       {!unreachable && cluster.view?.quorum && (
         <DrillPanel cluster={cluster} view={view} permissions={permissions} />
       )}
+      {view.adoption && !isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}
       <RecentOperations cluster={cluster} group={view.name} unreachable={unreachable} />
       <Panel title={t('group.events')} aside={<HistoryLinks groupKey={`${cluster.id}/${view.name}`} />} flush>
         <EventList events={events} />

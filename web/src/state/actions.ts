@@ -3,6 +3,7 @@
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
 import { type OperationSpecSchema, OperationSpec_Type as Type } from '../generated/hasys/v1/objects_pb'
+import { isInHandover } from './adoption'
 
 export type OperationInit = MessageInitShape<typeof OperationSpecSchema>
 
@@ -41,6 +42,7 @@ export const PRIMARY_ACTIONS: readonly string[] = [
  * cluster, whose state decides which emergency actions fit.
  */
 export function getGroupActions(view: GroupView, members?: ReadonlyMap<string, NodeView>): Action[] {
+  if (isInHandover(view)) return []
   const group = view.name
   const otherNodes = Object.keys(view.nodes)
     .concat(Object.keys(view.hindered))

@@ -3,6 +3,7 @@
 
 import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
 import type { GroupView, NodeView } from '../generated/hasys/v1/api_pb'
+import { isWithOtherManager } from './adoption'
 import { displayName } from './displayName'
 import { type Cluster, isAccessDenied, isUnreachable, type Snapshot } from './snapshot'
 
@@ -27,7 +28,8 @@ export const needsAttention = (condition: Condition) =>
 /** Return the condition of a group in a reachable cluster. */
 export function getGroupCondition(group: GroupView): Condition {
   if (group.heldBy) return 'alone' // The group serves without a quorum, so it cannot fail over.
-  if (group.stopped) return 'stopped'
+  if (group.stopped || group.adoption?.phase === 'Reverted') return 'stopped'
+  if (isWithOtherManager(group)) return 'moving'
   if (group.phase === 'FailingOver' || group.phase === 'Starting' || group.phase === 'Stopping')
     return 'moving'
   if (group.phase === 'Degraded') return 'degraded'
