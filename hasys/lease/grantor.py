@@ -778,7 +778,12 @@ class Grantor(PossibleHolders):
         """Index a new version of the assignments by node."""
         if assignments is self._assignments:
             return
+        is_fence_new = assignments.fenced != self._fenced
         self._assignments, self._fenced = assignments, assignments.fenced
+        if is_fence_new:  # The confirmation is withdrawn when the node returns, but the fenced boot stays ended.
+            for records in self._grant_records.values():
+                for node, boot in [key for key in records if self._is_fenced(*key)]:
+                    del records[node, boot]
         self._farms.set_assignments(assignments)
         self._groups_by_node = {}
         for group, assignment in assignments.groups.items():

@@ -283,6 +283,19 @@ def test_new_leader_waits_for_overrun_of_unseen_node_unless_it_is_fenced() -> No
     assert granted(leader.receive("n2", later)) == [("web", 2)]
 
 
+def test_fence_of_a_node_ends_its_grant_although_no_other_node_waited_for_the_group() -> None:
+    overruns = {"n1": 3600.0, "n2": 3600.0}
+    leader = make_leader(web=assigned_to("n1", node_overruns=overruns))
+    leader.receive("n1", LATE)
+    stopped = {"web": assigned_to("", 2, previous_node="n1", previous_epoch=1, revoked=True, node_overruns=overruns)}
+    leader.assignments = Assignments(stopped, {"n1": "b1"})
+    leader.receive("n2", LATE + 5)
+    leader.assignments = Assignments(stopped)  # The confirmation is withdrawn when the node returns.
+    leader.receive("n1", LATE + 60, boot="b2")
+    leader.assign(web=assigned_to("n2", 3, node_overruns=overruns))
+    assert granted(leader.receive("n2", LATE + 61)) == [("web", 3)]
+
+
 def moved_twice() -> GroupAssignment:
     return assigned_to(
         "n3",
