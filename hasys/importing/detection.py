@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 
-from hasys.importing import hasys_v5, pacemaker, patroni, safekit
+from hasys.importing import hasys_v5, patroni, safekit
 from hasys.importing.hasys_v5.installation import SETTINGS_FILE
 from hasys.importing.sources import Files, find_file
 
@@ -16,7 +16,7 @@ _KEEPALIVED = re.compile(
     re.MULTILINE,
 )
 _PACEMAKER = re.compile(
-    r"<(?:cib|primitive)[\s>]|^[ \t]*(?:(?:sudo +)?crm +configure +)?primitive[ \t]"
+    r"<(?:cib|crm_config|primitive)[\s/>]|^[ \t]*(?:(?:sudo +)?crm +configure +)?primitive[ \t]"
     r"|^[ \t]*(?:sudo +)?pcs[ \t]|^Cluster Name:",
     re.MULTILINE,
 )
@@ -34,9 +34,7 @@ _MAIN_FILES = ("keepalived.conf", "cib.xml", "patroni.yml", "patroni.yaml", "con
 def detect_text(text: str) -> list[str]:
     """Return the products whose configuration the text could be, beginning with the most likely."""
     text = text[:_MAX_EXAMINED_CHARS]
-    products = [product for product, test in _TESTS.items() if test(text)]
-    # Statements of the crm shell such as "group" and "user" also occur in other files, so they decide only last.
-    return products or (["pacemaker"] if pacemaker.looks_like_cib(text) or pacemaker.looks_like_crm(text) else [])
+    return [product for product, test in _TESTS.items() if test(text)]
 
 
 def detect_files(files: Files) -> list[str]:
