@@ -168,7 +168,9 @@ def find_external_cgroups(commands: Sequence[ShellCommand]) -> list[str]:
     cgroups = []
     for command in commands:
         cgroups += [f"system.slice/{'*/' if '@' in unit else ''}{unit}" for unit in units_of(command, "start")]
-        if match := re.fullmatch(r"virsh start ([A-Za-z0-9_-]{1,40})", " ".join([command.program, *command.operands])):
-            # The scope is machine-qemu\x2dID\x2dNAME.scope, in which systemd escapes every hyphen.
-            cgroups.append(f"machine.slice/machine-qemu*x2d{match[1].replace('-', '?x2d')}.scope")
+        guest = command.operands[-1] if (command.program, command.operands[:-1]) == ("virsh", ["start"]) else ""
+        if re.fullmatch(r"[A-Za-z0-9_-]{1,40}", guest):
+            # A * for the number of the guest would also match every guest whose name ends in this one.
+            machines = (f"qemu-{'?' * digits}-{guest}".replace("-", r"\x2d") for digits in range(1, 6))
+            cgroups += [f"machine.slice/machine-{machine}.scope" for machine in machines]
     return [cgroup for cgroup in dict.fromkeys(cgroups) if not string_formats.check_cgroup(cgroup)][:16]

@@ -79,6 +79,11 @@ def test_script_is_replaced_only_if_it_does_nothing_but_start_services(start: st
     assert [obj["kind"] for obj in result.objects] == ["Group", kind]
 
 
+def test_guest_that_a_script_starts_is_within_reach_of_a_fence() -> None:
+    result = translate(module('<user><var name="VM" value="vm-1"/></user>'), {"start_prim": "virsh start $VM"})
+    assert specs(result)["Application/application"]["runsIn"][1] == r"machine.slice/machine-qemu\x2d??\x2dvm\x2d1.scope"
+
+
 def test_additions_to_the_scripts_for_services_are_reported() -> None:
     start = 'list=$(Get_ServicesArray)\nif [[ $a != b && $a != c ]]; then\n Manage_Service "$a"\nfi\n/opt/extra\n'
     result = translate(module(USER), {"start_prim": start})
