@@ -53,7 +53,7 @@ def test_group_follows_the_healthy_instances_of_a_clone() -> None:
         cluster.wait_running("p-batch", second, 60)
 
         lab.machines[first].run("rm", "-r", "/run/proxy")  # The monitor action fails from now on.
-        cluster.wait_running("web", second, 90)
+        cluster.wait_running("web", second, 150)  # A group does not move for 30 s after its dependency has started.
         cluster.wait_running("p-batch", first, 60)
         until(lambda: not (lab.machines[first].root / "run/app.state").exists(), 30, "the old node to stop the agent")
         assert (lab.machines[second].root / "run/app.state").exists()
