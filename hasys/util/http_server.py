@@ -123,7 +123,7 @@ class HttpServer:
             target = target.partition(b"?")[0]
         if method not in self._options.methods:
             return _encode_response(HttpResponse(405, b"this is only read\n"))
-        return _encode_response(await self._handler(target.decode("latin-1")), with_body=method == b"GET")
+        return _encode_response(await self._handler(target.decode("latin-1")), with_body=method != b"HEAD")
 
 
 _REASONS = {
