@@ -110,6 +110,8 @@ def _is_usable(copy: Slot, upstream: UpstreamSlots, standby: StandbyState) -> bo
         and (copy.plugin, copy.database_oid, copy.is_synced) == (slot.plugin, slot.database_oid, slot.failover)
         and (copy.two_phase == slot.two_phase or copy.is_synced)
         and (copy.is_logical or not copy.holds_xmin or bool(copy.active_pid))  # No advance moves that xmin.
+        # Patroni copies a logical slot even to a standby that never had the WAL from which it is decoded.
+        and (not copy.is_logical or copy.is_synced or copy.restart_lsn >= standby.oldest_wal)
         and bool(copy.restart_lsn) == bool(slot.restart_lsn)
         and standby.origins.get(copy.name, CopyOrigin()).is_in_history(upstream.timeline, upstream.forks)
     )

@@ -255,3 +255,8 @@ def test_damaged_or_unfinished_state_is_not_copied(content: bytes) -> None:
 def test_shutdown_checkpoint_counts_only_at_the_end_of_the_wal(kind: int, following: int, *, expected: bool) -> None:
     record = struct.pack("=IIQBB2xI2xQ", 114, 0, 0, kind, 0, 0, 0x1000).ljust(120 + following, b"\0")
     assert is_shutdown_checkpoint_at_end(b"x" * 8 + record, 0x1000 + len(record)) is expected
+
+
+def test_logical_copy_without_its_wal_is_dropped_and_reported() -> None:
+    result = plan([LOGICAL], [LOGICAL], oldest_wal=LOGICAL.restart_lsn + 1)
+    assert (result.drop, result.fetch, list(result.problems)) == (["changes"], [], ["changes"])
