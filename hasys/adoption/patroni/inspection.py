@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import socket
 from collections.abc import Iterator, Mapping, Sequence
@@ -55,6 +56,8 @@ def inspect(inspection: Inspection) -> AdoptionPlan:
     group = database["metadata"]["group"]
     for manager in managers:
         spec = {"address": manager.address, "after": [database["metadata"]["name"]]}
+        if manager.interface and ipaddress.ip_interface(manager.address).network.num_addresses == 1:
+            spec["interface"] = manager.interface  # Otherwise each node finds it, whatever its name is there.
         adoption.result.add_object("VirtualIP", f"{group[:56]}-ip", spec, group)
     adoption.holders = {group: nodes[0]}
     adoption.obstacles += _find_unit_obstacles(inspection, installation, nodes)

@@ -24,7 +24,11 @@ from hasys.resources.postgresql.sql_session import QueryFailed
 
 SLOT_TIMEOUT_SECONDS = 5.0
 """The time to wait for the primary to create this node's member slot, which saves a second reconnect."""
+RECONNECT_SECONDS = 1.0
 _STATUS_QUERY = "select exists (select from pg_stat_wal_receiver where status = 'streaming')"
+_HAS_RECONNECTED_QUERY = (
+    "select exists (select from pg_stat_wal_receiver where status = 'streaming' and conninfo like 'user=hasys %')"
+)
 _REBUILDING_STATES = (ReplicaState.COPYING, ReplicaState.REWINDING)
 
 
@@ -89,6 +93,11 @@ class StandbyHandover:
             return False
         await context.cluster.threads.run(self._write_configuration, handover, peer, has_slot)
         context.server.reload()
+        with anyio.move_on_after(
+            RECONNECT_SECONDS
+        ):  # Commits may be waiting, so the start of the role must not compete.
+            while not await context.server.session.query_value(_HAS_RECONNECTED_QUERY):  # noqa: ASYNC110
+                await anyio.sleep(common.POLL_SECONDS)
         return True
 
     def _write_configuration(self, handover: Handover, peer: Peer, has_slot: bool) -> None:
