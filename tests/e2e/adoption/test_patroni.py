@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import os
 import statistics
+import subprocess
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 import pytest
 
-from hasys.lab.shell import until
+from hasys.lab.shell import LabError, until
+from tests.proofs import proves
 from tests.support.lab import adoption
 from tests.support.lab.environment import VIP, pause
 from tests.support.lab.patroni import GROUP, TIMEOUT_SECONDS, PatroniLab, Setup, Writer, patroni_lab
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 CLIENT_PAUSE_SECONDS = 0.01
 HAPROXY_FALL_SECONDS = 10.0
@@ -37,7 +40,20 @@ def slots(patroni: PatroniLab, node: str) -> set[str]:
     return set(patroni.query(node, "select slot_name from pg_replication_slots").split())
 
 
+@proves("J10")
+@pytest.mark.deep
+def test_servers_and_sessions_survive_an_adoption_and_its_reversal() -> None:
+    with patroni_lab(Setup(is_strict=True)) as patroni:
+        postmasters = patroni.postmasters()
+        measure(patroni.writer, patroni.adopt)
+        until(lambda: patroni.check("n1", "/primary") == 200, TIMEOUT_SECONDS, "hasys to answer the check", every=0.2)
+        measure(patroni.writer, patroni.revert)
+        assert patroni.postmasters() == postmasters
+        patroni.writer.assert_nothing_lost()
+
+
 @pytest.mark.parametrize("is_synchronous", [True, False], ids=["synchronous", "asynchronous"])
+@pytest.mark.long
 def test_repeated_adoptions_keep_every_server_and_session(is_synchronous: bool) -> None:
     with patroni_lab(Setup(is_synchronous=is_synchronous)) as patroni:
         patroni.query("n1", "create unlogged table cache as select 42")
@@ -57,32 +73,55 @@ def test_repeated_adoptions_keep_every_server_and_session(is_synchronous: bool) 
         assert max(missed["adoption"] + missed["reversal"]) <= adoption.MAX_MISSED_SECONDS
 
 
-@pytest.mark.parametrize("victim", ["command", "n1", "n2"])
-def test_kill_in_every_phase_leaves_exactly_one_manager(victim: str) -> None:
+@pytest.mark.long
+def test_kill_of_the_command_in_every_phase_changes_nothing() -> None:
+    with patroni_lab() as patroni:
+        cluster, postmasters, start = patroni.cluster, patroni.postmasters(), time.monotonic()
+        for phase in range(3):
+            adoption.interrupt(cluster, "n1", "patroni", phase, lambda: None)
+            assert adoption.wait_final_phase(cluster) == "Adopted"
+            patroni.wait_managed_by_hasys()
+            adoption.interrupt(cluster, "n1", "patroni", phase, lambda: None, "--revert")
+            # The last phase is so short that the command may have deleted the group before it was killed.
+            until(lambda: adoption.phases(cluster) <= {"Reverted"}, TIMEOUT_SECONDS, "the reversal to end", every=0.5)
+            if adoption.phases(cluster):
+                patroni.revert()  # This only deletes the group.
+            patroni.wait_managed_by_patroni()
+        assert patroni.postmasters() == postmasters
+        patroni.writer.assert_undisturbed(start)
+        patroni.writer.assert_nothing_lost()
+
+
+@pytest.mark.long
+def test_kill_of_each_agent_in_every_phase_leaves_exactly_one_manager() -> None:
     with patroni_lab() as patroni:
         cluster, postmasters, start = patroni.cluster, patroni.postmasters(), time.monotonic()
 
-        def kill_agent() -> None:
-            if victim != "command":
-                patroni.machines[victim].kill("agent")
+        def run_with_kills(victim: str, phases: tuple[str, ...], *options: str) -> None:
+            command = ["env", "PYTHONUNBUFFERED=1", *cluster.command("adopt", "patroni", "--yes", *options)]
+            with subprocess.Popen(
+                cluster.machine("n1").command(*command), stdout=subprocess.PIPE, text=True
+            ) as process:
+                assert process.stdout is not None
+                for line in process.stdout:
+                    if line.startswith(phases):
+                        until(lambda: cluster.machine(victim).processes("agent"), 30, "the agent to restart")
+                        cluster.machine(victim).kill("agent")
+                        print(f"killed the agent of {victim}: {line}", end="", flush=True)
+            assert process.returncode == 0
 
-        for phase in range(3):
-            adoption.interrupt(cluster, "n1", "patroni", phase, kill_agent)
-            outcomes = [adoption.wait_final_phase(cluster)]
-            if outcomes[0] == "Reverted":
-                patroni.wait_managed_by_patroni()
-                patroni.adopt()
+        for victim in ("n1", "n2"):
+            run_with_kills(victim, adoption.PHASE_LINES[0])
             patroni.wait_managed_by_hasys()
-            adoption.interrupt(cluster, "n1", "patroni", phase, kill_agent, "--revert")
-            outcomes.append(adoption.wait_final_phase(cluster))
-            (patroni.wait_managed_by_hasys if outcomes[1] == "Adopted" else patroni.wait_managed_by_patroni)()
-            patroni.revert()
-            print(f"{victim} killed in phase {phase}: {outcomes}", flush=True)
+            run_with_kills(victim, adoption.PHASE_LINES[1], "--revert")
+            patroni.wait_managed_by_patroni()
+            patroni.assert_no_trace_of_hasys()
             assert patroni.postmasters() == postmasters
             patroni.writer.assert_undisturbed(start)
         patroni.writer.assert_nothing_lost()
 
 
+@pytest.mark.long
 def test_failover_after_adoption_and_patroni_failover_after_reversal() -> None:
     with patroni_lab() as patroni:
         cluster, settings = patroni.cluster, patroni.query("n1", USER_SETTINGS)
@@ -109,12 +148,21 @@ def test_failover_after_adoption_and_patroni_failover_after_reversal() -> None:
         patroni.writer.assert_nothing_lost()
 
 
+@pytest.mark.long
 def test_three_members_with_tls_and_a_logical_slot_are_handed_back_after_a_switchover() -> None:
-    setup = Setup(nodes=("n1", "n2", "n3"), is_debian=False, is_strict=True, has_logical_slot=True)
+    setup = Setup(nodes=("n1", "n2", "n3"), is_debian=False, is_strict=True, allows_logical_slots=True)
     with patroni_lab(setup) as patroni:
         cluster = patroni.cluster
-        until(lambda: all("feed" in slots(patroni, node) for node in setup.nodes), TIMEOUT_SECONDS, "the slot's copies")
-        patroni.wait_managed_by_patroni()  # Patroni restarts a standby to install the copy.
+        slot = "slots.feed={type: logical, database: postgres, plugin: test_decoding}"
+        patroni.patronictl("edit-config", "--force", "--set", slot)
+
+        def has_copies() -> bool:
+            with suppress(LabError):  # Patroni restarts a standby to install the copy.
+                return all("feed" in slots(patroni, node) for node in setup.nodes)
+            return False
+
+        until(has_copies, TIMEOUT_SECONDS, "the slot's copies", every=0.5)
+        patroni.wait_managed_by_patroni()
         postmasters = patroni.postmasters()
         measure(patroni.writer, patroni.adopt)
         assert patroni.postmasters() == postmasters
@@ -143,6 +191,7 @@ def test_three_members_with_tls_and_a_logical_slot_are_handed_back_after_a_switc
         patroni.writer.assert_nothing_lost()
 
 
+@pytest.mark.long
 def test_checks_answer_like_patroni_without_an_agent_and_fail_without_a_lease() -> None:
     paths = "/ /primary /master /leader /read-write /replica /replica?lag=10MB /replica?tag_x=y /read-only /sync /async"
     paths += " /synchronous /asynchronous /read-only-sync /standby-leader /health /liveness /readiness /patroni"
@@ -172,6 +221,7 @@ def test_checks_answer_like_patroni_without_an_agent_and_fail_without_a_lease() 
         assert (patroni.check("n1", "/primary"), patroni.check("n2", "/primary")) == (503, 200)
 
 
+@pytest.mark.long
 def test_failed_takeover_and_failed_reversal_leave_the_servers_running() -> None:
     with patroni_lab() as patroni:
         cluster, postmasters, start = patroni.cluster, patroni.postmasters(), time.monotonic()
@@ -197,20 +247,22 @@ def test_failed_takeover_and_failed_reversal_leave_the_servers_running() -> None
         patroni.writer.assert_undisturbed(start)
 
 
-def test_loss_of_the_synchronous_standby_during_the_takeover_does_not_block_commits() -> None:
+@pytest.mark.long
+def test_loss_of_the_synchronous_standby_during_the_adoption_does_not_block_commits() -> None:
     with patroni_lab(Setup(nodes=("n1", "n2", "n3"))) as patroni:
         postmaster, start = patroni.postmasters()["n1"], time.monotonic()
         standby = patroni.query("n1", "select application_name from pg_stat_replication where sync_state = 'sync'")
-        adoption.interrupt(patroni.cluster, "n1", "patroni", 1, partial(patroni.lab.power_off, standby))
-        print("the adoption ended as", adoption.wait_final_phase(patroni.cluster), patroni.writer.longest_gap(start))
+        adoption.interrupt(patroni.cluster, "n1", "patroni", 2, partial(patroni.lab.power_off, standby))
+        assert adoption.wait_final_phase(patroni.cluster) == "Adopted"
+        print(f"commits waited for {patroni.writer.longest_gap(start):.1f} s")
         patroni.lab.power_on(standby)
-        patroni.cluster.wait_ready()
-        patroni.revert()
+        patroni.wait_managed_by_hasys()
         assert patroni.postmasters()["n1"] == postmaster
         assert patroni.writer.events("closed") == []
         patroni.writer.assert_nothing_lost()
 
 
+@pytest.mark.long
 def test_address_of_vip_manager_becomes_a_virtual_ip() -> None:
     with patroni_lab(Setup(has_vip_manager=True)) as patroni:
         writer = Writer(patroni, "direct", f"{VIP}:5432", watches=False)

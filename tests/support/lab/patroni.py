@@ -43,6 +43,12 @@ listen database
     default-server inter 3s fall 3 rise 2 on-marked-down shutdown-sessions
 """
 """The settings of the haproxy.cfg that comes with Patroni."""
+_REMOVE_UNUSED = """
+rm -rf /etc/postgresql/* /var/lib/postgresql/*
+find /run/targets -maxdepth 1 ! -type d ! -name '*.target' ! -name 'p[ao][ts]*' ! -name 'vip-manager*' -delete
+find /usr/lib/systemd/system-generators -type f ! -name 'postgresql*' -delete
+"""
+"""Removes the machine's view of the host's database, and the units that would slow down every reload of systemd."""
 _CERTIFICATE = "/etc/patroni/api.pem"
 _CREATE_CERTIFICATE = f"""
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=api -keyout - -out - >{_CERTIFICATE}
@@ -63,8 +69,8 @@ class Setup:
     is_synchronous: bool = True
     is_strict: bool = False
     has_vip_manager: bool = False
-    has_logical_slot: bool = False
-    ttl: int = 10
+    allows_logical_slots: bool = False
+    ttl: int = 8
 
 
 class Writer:
@@ -149,7 +155,7 @@ class PatroniLab:
 
     def _install(self, machine: Machine) -> None:
         version, store = database.version(), f"{self.etcd.address()}:2379"
-        machine.run("sh", "-ec", "rm -rf /etc/postgresql/* /var/lib/postgresql/*")
+        machine.run("sh", "-ec", _REMOVE_UNUSED)
         booted.disk_at(machine, "/var/lib/postgresql")
         machine.run("tee", "/etc/patroni/dcs.yml", feed=f"etcd:\n  host: {store}\n")
         options = [f"--hostip={machine.address()}", "--network=10.77.0.0/24", "--port=5432"]
@@ -160,9 +166,8 @@ class PatroniLab:
         dynamic |= {"synchronous_mode": self.setup.is_synchronous, "synchronous_mode_strict": self.setup.is_strict}
         dynamic["postgresql"]["pg_hba"].append("host all all 10.77.0.0/24 trust")
         dynamic["postgresql"]["parameters"] = {"max_connections": 57, "shared_buffers": "16MB", "work_mem": "7MB"}
-        if self.setup.has_logical_slot:
+        if self.setup.allows_logical_slots:
             dynamic["postgresql"]["parameters"]["wal_level"] = "logical"
-            dynamic["slots"] = {"feed": {"type": "logical", "database": "postgres", "plugin": "test_decoding"}}
         if not self.setup.is_debian:
             self._use_upstream_layout(machine, config)
         machine.run("tee", self.config, feed=yaml.safe_dump(config))
@@ -295,10 +300,14 @@ class PatroniLab:
         primary = self.primary()
         sql = (
             "select slot_name from pg_replication_slots where slot_name like 'hasys%' union all "
-            "select name from pg_settings where sourcefile ~ 'hasys|auto.conf' or pending_restart"
+            "select name from pg_settings where (sourcefile ~ 'hasys|auto.conf' or pending_restart) "
+            # These keep their state until a restart of a promoted server. Patroni ignores them too.
+            "and name not like 'recovery_target%'"
         )
         for name, machine in self.machines.items():
-            until(lambda name=name: not self.query(name, sql), 10, f"{name} to reload")  # type: ignore[misc]
+            with suppress(TimeoutError):
+                until(lambda name=name: not self.query(name, sql), 10, "a reload")  # type: ignore[misc]
+            assert self.query(name, sql) == ""
             assert (
                 machine.run(
                     "find", "/etc/postgresql", "/var/lib/postgresql", "/etc/systemd", "-name", "*hasys[.-][ack]*"
