@@ -7,6 +7,7 @@ APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount ut
 	pgbackrest pgbouncer bird2 frr \
 	bind9-dnsutils etcd-server etcd-client fence-agents resource-agents redis-server
 PACEMAKER := pacemaker pacemaker-cli-utils pacemaker-resource-agents corosync crmsh dbus
+PATRONI := patroni python3-etcd vip-manager
 POSTGRESQL_VERSIONS := 13 14 15 16 17 18
 STAMP  := $(VENV)/.installed
 NODE   := $(VENV)/.node
@@ -177,7 +178,7 @@ databases: $(STAMP)  ## suite: failovers and switchovers of real databases while
 	@HASYS_SWITCHOVERS=$(or $(SWITCHOVERS),500) HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases
 
 adoption: $(STAMP)  ## suite: repeated and interrupted adoptions from keepalived, Pacemaker and Patroni (root, long); TIMES=20 ARGS="-k patroni"
-	@sh tools/debian.sh $(PACEMAKER)
+	@sh tools/debian.sh $(PACEMAKER) $(PATRONI)
 	@HASYS_TIMES=$(or $(TIMES),20) $(BIN)/pytest -q -s tests/e2e/adoption $(ARGS)
 
 promotable: $(STAMP)  ## suite: random faults of a promotable Redis and MariaDB while a client writes (root, long); TIMES=20 SEED=1
@@ -245,12 +246,12 @@ overload: $(STAMP)  ## suite: the tests that saturate this machine or need it id
 	@$(BIN)/pytest -q -m exclusive $(KERNELS)
 
 deep: $(STAMP)  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
-	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server bc $(PACEMAKER)
+	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server bc $(PACEMAKER) $(PATRONI)
 	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 
 long: $(STAMP)  ## suite: the tests marked long, one at a time: etcd, upgrades, two nodes, the matrix, large clusters (root, long)
-	@sh tools/debian.sh faketime $(PACEMAKER)
+	@sh tools/debian.sh faketime $(PACEMAKER) $(PATRONI)
 	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
 two-nodes: $(STAMP)  ## suite: every row of docs/guides/two-nodes.md on real nodes (root, long); ARGS="-x"

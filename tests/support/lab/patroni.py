@@ -328,7 +328,7 @@ def patroni_lab(setup: Setup | None = None) -> Iterator[PatroniLab]:
     setup = setup or Setup()
     programs = ("patroni", "etcd", "haproxy", *(["vip-manager"] if setup.has_vip_manager else []))
     if not (database.version() and all(map(shutil.which, programs))):
-        pytest.skip(f"needs PostgreSQL, {', '.join(programs)}: make setup")
+        pytest.skip(f"needs PostgreSQL, {', '.join(programs)}: make adoption")
     with lab_or_skip() as lab:
         lab.record.data.chmod(0o711)  # The user postgres must be able to traverse it.
         cluster = Cluster(lab, nodes=setup.nodes, witness="w" if len(setup.nodes) == 2 else None)
