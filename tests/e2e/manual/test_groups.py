@@ -123,11 +123,11 @@ def test_failover_policies(servers: Servers, page: Reader) -> None:
 def test_group_placement(servers: Servers, page: Reader) -> None:
     page.run_through("hasys switchover web")
     assert servers.wait_redundant("reports", "n2")["active"] == "n2"
-    run_inline(page, "n1# hasys switchover reports", "hasys switchover web", status=1)
+    run_inline(page, "n1# hasys switchover reports", "must run with web", status=1)
 
     page.run_through("apply -f apart.yaml")
     servers.wait_success("n1", "hasys events reports | grep 'from n2 to n1'")
-    assert "must run apart from web" in page.run_through("hasys what-if")
+    assert "must run apart from web" in " ".join(page.run_through("hasys what-if").split())
     run_inline(page, "n1# hasys delete group web", "spec.placement", status=1)
     page.run_rest()
     assert servers.get(WEB) == "Hello from n2"
