@@ -17,7 +17,7 @@ from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.placement_records import OperationState
-from hasys.placement import database_eligibility, node_selection, what_if
+from hasys.placement import database_eligibility, group_rules, node_selection, what_if
 from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.store.leader.max_start_duration import max_start_duration
 from hasys.store.leader.placement_input_conversion import operation_of
@@ -161,8 +161,12 @@ class WhatIfService:
                 entry.longest.CopyFrom(duration(round(longest, 3)))
 
     def _takeover_time(self, group: Group, view: ClusterView) -> float:
-        """Return the seconds from the loss of the group's node until its resources may start elsewhere."""
-        return self._status.loss_bound(group, view) - max_start_duration(self._machine.members_of(group.name))
+        """Return the seconds from the loss of the group's node until its resources may start elsewhere.
+
+        The stop timeout of a displaced group is left out, because a stop rarely needs it.
+        """
+        bound = self._status.loss_bound(group, view) - group_rules.max_displacement_seconds(group, view)
+        return bound - max_start_duration(self._machine.members_of(group.name))
 
     def _max_move_duration(self, group: Group, outcome: what_if.Prediction, view: ClusterView) -> float:
         """Return the upper bound, in seconds, that the settings put on the predicted move of a group."""

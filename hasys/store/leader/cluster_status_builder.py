@@ -407,7 +407,7 @@ class StatusBuilder:
         # A follower starts only after its anchors have ended on the lost node.
         overruns = [self._post_lease_active_time(anchor.name) for anchor in group_rules.anchors_of(group, view)]
         fence = max(0.0, max([overrun, *overruns]) - view.timing.grant_expiry)
-        wait = max(fence, group_rules.max_displacement_seconds(group, view))
+        wait = fence + group_rules.max_displacement_seconds(group, view)
         return view.timing.failover_bound + wait + max_start_duration(self._machine.members_of(group.name))
 
 
