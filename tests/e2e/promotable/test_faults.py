@@ -13,7 +13,6 @@ from contextlib import suppress
 
 import pytest
 
-from hasys.lab.shell import LabError
 from tests.support.promotable.products import MariaDB, Product, Redis
 from tests.support.promotable.service import TIMEOUT_SECONDS, PromotableService, promotable_service
 
@@ -73,23 +72,20 @@ def inject(service: PromotableService, fault: str, node: str, seconds: float) ->
 
 def recover(service: PromotableService) -> tuple[str, bool]:
     """Wait until the group is redundant again. Return the Active, and whether a diverged MariaDB had to be restored."""
-    product, cluster, diverged = service.product, service.cluster, list[str]()
+    product, cluster, restored = service.product, service.cluster, list[str]()
 
-    def is_decided() -> bool:
-        with suppress(LabError):
-            message = service.resource_message()
-            diverged.extend(node for node in cluster.nodes if "1236" in message and f"{node}: " in message)
-            return bool(diverged) or "can be promoted" in message
-        return False
+    def restore_diverged_replica() -> None:
+        message, active = service.resource_message(), service.latest_status()["active"]
+        if "1236" in message and isinstance(product, MariaDB) and not restored:
+            node = next(name for name in cluster.nodes if name != active)
+            print(message)
+            cluster.hasys("maintenance", "on", node)
+            cluster.machine(node).kill_all("--datadir=/var/lib/mysql")
+            product.restore_backup(cluster.machine(node), cluster.machine(active))
+            cluster.hasys("maintenance", "off", node)
+            restored.append(node)
 
-    cluster.wait_ready(TIMEOUT_SECONDS)
-    service.until(is_decided, "the Standby to follow the primary")
-    if diverged and isinstance(product, MariaDB):
-        cluster.hasys("maintenance", "on", diverged[0])
-        cluster.machine(diverged[0]).kill_all("--datadir=/var/lib/mysql")
-        product.restore_backup(cluster.machine(diverged[0]))
-        cluster.hasys("maintenance", "off", diverged[0])
-    return service.wait_settled(), bool(diverged)
+    return service.wait_settled(restore_diverged_replica), bool(restored)
 
 
 @pytest.mark.timeout(7200)

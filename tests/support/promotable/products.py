@@ -43,11 +43,18 @@ CREATE USER app;
 GRANT ALL ON app.* TO app;
 INSERT INTO mysql.gtid_slave_pos VALUES (0, 1, 1, 1);
 """
-_CREATE_MARIADB = """
-options="--datadir=/var/lib/mysql --user=mysql --innodb-log-file-size=8M --innodb-buffer-pool-size=16M"
-mariadb-install-db --no-defaults --skip-test-db --skip-name-resolve $options </dev/null
-mariadbd --no-defaults --bootstrap $options
+_MARIADB_SNAPSHOT = """\
+START TRANSACTION WITH CONSISTENT SNAPSHOT;
+SELECT BINLOG_GTID_POS(file.variable_value, position.variable_value)
+FROM information_schema.session_status file, information_schema.session_status position
+WHERE file.variable_name = 'binlog_snapshot_file' AND position.variable_name = 'binlog_snapshot_position';
+SELECT number FROM app.numbers;
 """
+_OPTIONS = "--datadir=/var/lib/mysql --user=mysql --innodb-log-file-size=8M --innodb-buffer-pool-size=16M"
+_BOOTSTRAP_MARIADB = f"mariadbd --no-defaults --bootstrap {_OPTIONS}"
+_CREATE_MARIADB = (
+    f"mariadb-install-db --no-defaults --skip-test-db --skip-name-resolve {_OPTIONS} </dev/null; {_BOOTSTRAP_MARIADB}"
+)
 
 
 class Product(ABC):
@@ -108,10 +115,18 @@ class MariaDB(Product):
             self._backup = machine.disk.parent / "mariadb-backup"
             machine.run("cp", "-a", "/var/lib/mysql", str(self._backup))
         else:
-            self.restore_backup(machine)
+            self._copy_first_backup(machine)
 
-    def restore_backup(self, machine: Machine) -> None:
-        """Replace the data with the first backup. The primary's binary log has every change since."""
+    def restore_backup(self, machine: Machine, primary: Machine) -> None:
+        """Replace the data of a stopped server with a snapshot of the primary."""
+        gtid, *numbers = primary.run("mariadb", "-NB", feed=_MARIADB_SNAPSHOT).split()
+        statements = ["BEGIN;", *(f"INSERT INTO app.numbers VALUES ({number});" for number in numbers)]
+        domain, server, sequence = gtid.split("-")
+        statements += [f"REPLACE INTO mysql.gtid_slave_pos VALUES ({domain}, 1, {server}, {sequence});", "COMMIT;"]
+        self._copy_first_backup(machine)
+        machine.run("sh", "-ec", _BOOTSTRAP_MARIADB, feed="\n".join(statements) + "\n", timeout=120)
+
+    def _copy_first_backup(self, machine: Machine) -> None:
         machine.run(
             "sh", "-ec", 'find /var/lib/mysql -mindepth 1 -delete; cp -a "$0"/. /var/lib/mysql', str(self._backup)
         )

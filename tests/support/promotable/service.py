@@ -8,13 +8,15 @@ import shutil
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import combinations, pairwise
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from hasys.lab.cluster import group_of
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from hasys.linux import cgroup, procfs
@@ -118,10 +120,13 @@ class PromotableService:
     def _any_node(self) -> str:
         return next(name for name in self.cluster.nodes if self.cluster.machine(name).on)
 
+    def latest_status(self) -> dict[str, Any]:
+        """Return the group in the latest status that the client has received."""
+        return group_of(self.cluster.wait(lambda status: status["groups"], TIMEOUT_SECONDS, "a status"), self.group)
+
     def resource_message(self) -> str:
         """Return what ``hasys status`` says about the promotable resource."""
-        resources = self.cluster.group(self.group)["resources"]
-        return str(next(resource for resource in resources if resource["kind"] == "OcfResource").get("message", ""))
+        return _resource_message(self.latest_status())
 
     def pids(self, node: str) -> list[int]:
         """Return the host's process IDs of the database server on a node."""
@@ -143,29 +148,38 @@ class PromotableService:
         yield
         self._excused.append((node, start, time.monotonic() + client.TIMEOUT_SECONDS))
 
-    def wait_settled(self) -> str:
-        """Wait until the client writes and every other node can take over with the latest data. Return the Active."""
-        found = []
+    def wait_settled(self, repair: Callable[[], None] = lambda: None) -> str:
+        """Wait until the client writes and every other node can take over with the latest data. Return the Active.
 
-        def is_settled() -> bool:
-            self.wait_for_writes()
+        ``repair`` is called repeatedly meanwhile.
+        """
+
+        def find_active(group: Mapping[str, Any], latest: int) -> str:
+            standbys = [name for name in self.cluster.nodes if name != group["active"]]
+            is_settled = (
+                group["phase"] == "Running"
+                and group["redundant"]
+                and _resource_message(group).endswith(f"can be promoted on {', '.join(standbys)}")
+                and all(latest in self.product.read_numbers(self.cluster.machine(name)) for name in standbys)
+            )
+            return str(group["active"]) if is_settled else ""
+
+        def check() -> str:
+            repair()
             latest = max(self.acknowledged())
-            try:
-                group = self.cluster.group(self.group)
-                standbys = [name for name in self.cluster.nodes if name != group["active"]]
-                found.append(group["active"])
-                return (
-                    group["phase"] == "Running"
-                    and group["redundant"]
-                    and self.resource_message().endswith(f"can be promoted on {', '.join(standbys)}")
-                    and all(latest in self.product.read_numbers(self.cluster.machine(name)) for name in standbys)
-                )
+            self.wait_for_writes()
+            try:  # The feed of statuses is cheap, but can be older than the last fault.
+                return find_active(self.latest_status(), latest) and find_active(self.cluster.group(self.group), latest)
             except LabError:
-                return False
+                return ""
 
         self.cluster.wait_ready(TIMEOUT_SECONDS)
-        self.until(is_settled, "every Standby to follow the primary")
-        return str(found[-1])
+        self.wait_for_writes()
+        return until(check, TIMEOUT_SECONDS, "every Standby to follow the primary")
+
+
+def _resource_message(group: Mapping[str, Any]) -> str:
+    return str(next(entry for entry in group["resources"] if entry["kind"] == "OcfResource").get("message", ""))
 
 
 @contextmanager
