@@ -23,6 +23,7 @@ _MARIADB_CONFIG = """\
 server_id = {number}
 log_bin = binlog
 relay_log = relay
+log_slave_updates = ON
 read_only = ON
 init_rpl_role = SLAVE
 rpl_semi_sync_slave_enabled = ON
