@@ -198,7 +198,7 @@ _REASONS = (
         meaning="The group's failover mode applies again.",
     ),
     EventReason(
-        "GroupAdopted", N, "hasys manages {group} instead of {product}",
+        "GroupAdopted", N, "{group} was taken over from {product}",
         meaning="`hasys adopt` has finished, or a reversal was abandoned. The other product is stopped.",
     ),
     EventReason(

@@ -25,7 +25,7 @@ NON_SUITE_TARGETS = {
     "help", "setup", "demo", "page", "proto", "korean", "lock", "packages", "pictures", "clean", "test", "test-all",
     "bench", "bench-store", "bench-databases", "suites", "e2e", "screenshots",
 }  # fmt: skip
-SUBSET_TARGETS = {
+SUBSET_TARGETS = {"adoption", 
     "unit", "integration", "kernel", "etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql",
     "two-nodes", "upgrade",
 }  # fmt: skip

@@ -178,7 +178,7 @@ def _print_adopted(record: pb.Adoption) -> None:
     print_message(
         msg(
             "adoption.done",
-            "hasys manages {names}. To hand the service back, run 'hasys adopt {product} --revert'.",
+            "Adopted: {names}. To hand the service back, run 'hasys adopt {product} --revert'.",
             names=", ".join(sorted(record.holders)),
             product=record.product,
         )
