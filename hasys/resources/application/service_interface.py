@@ -18,7 +18,7 @@ from hasys.resources.application import output_files
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
-from hasys.resources.driver import ResourceInstance, State, TemporaryError
+from hasys.resources.driver import FenceTarget, ResourceInstance, State, TemporaryError
 from hasys.v1 import objects_pb2
 
 
@@ -153,6 +153,18 @@ class Service(ABC):
     async def detach(self) -> None:
         """Undo what ties the service to hasys, and leave it running."""
         return
+
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        """Return what a fence must undo besides the processes."""
+        return ()
+
+    def redact(self, output: str) -> str:
+        """Return the end of the service's output as the status may show it."""
+        return output
+
+    def can_take_over(self, previous: Service) -> bool:
+        """Return whether this service can continue with the processes of ``previous``."""
+        return previous.paths.fingerprint == self.paths.fingerprint
 
     def take_over(self, previous: Service) -> None:
         """Continue with the processes of ``previous``, which has the same commands."""

@@ -90,7 +90,7 @@ class SupervisedDriver(Driver):
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         cgroup = self._service.paths.cgroup
-        return tuple(CgroupTarget(path) for path in (str(cgroup.path), *cgroup.external_paths))
+        return (*map(CgroupTarget, (str(cgroup.path), *cgroup.external_paths)), *self._service.fence_targets())
 
     async def adopt(self) -> bool:
         return await self._service.adopt() or (
@@ -104,10 +104,7 @@ class SupervisedDriver(Driver):
         await self._service.warm_up()
 
     def can_take_over(self, previous: Driver) -> bool:
-        return (
-            isinstance(previous, SupervisedDriver)
-            and previous._service.paths.fingerprint == self._service.paths.fingerprint
-        )
+        return isinstance(previous, SupervisedDriver) and self._service.can_take_over(previous._service)
 
     def take_over(self, previous: Driver) -> None:
         super().take_over(previous)
@@ -162,7 +159,7 @@ class SupervisedDriver(Driver):
                 continue
             ran_for = max(0.0, anyio.current_time() - self._service.started_at)
             delay = self._policy.record_failure(ran_for)
-            output_tail = output_files.tail(self._service.log_file)
+            output_tail = self._service.redact(output_files.tail(self._service.log_file))
             if delay is None:
                 self.set_state(State.FAILED, self._give_up_message(result), exit_code=result.code, output=output_tail)
                 return

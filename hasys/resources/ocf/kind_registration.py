@@ -11,7 +11,7 @@ from hasys.model.coded_messages import msg
 from hasys.ocf.agents import agent_path
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.kind_registration import SWITCHOVER_HINT, DrillSandbox, Implementation, PreflightContext
-from hasys.resources.ocf.driver import OcfDriver
+from hasys.resources.ocf.driver import create_ocf_driver
 from hasys.resources.ocf_promotable.driver import PromotableDriver
 from hasys.v1 import objects_pb2 as pb
 
@@ -34,7 +34,7 @@ def _create_driver(resource: pb.OcfResource, context: DriverContext, factory: Dr
         assert factory.get_instance is not None
         paths = factory.build_service_paths(context)
         return PromotableDriver(context, resource.spec, paths, factory.get_instance(resource))
-    return OcfDriver(context, resource, factory.build_service_paths(context))
+    return create_ocf_driver(context, resource, factory.build_service_paths(context))
 
 
 async def _preflight(resource: pb.OcfResource, context: PreflightContext) -> str:
@@ -59,7 +59,7 @@ def _create_drill_driver(resource: pb.OcfResource, context: DriverContext, sandb
     """Return a driver only for an agent that starts processes. Any other acts on what the sandbox keeps out."""
     if not is_process_agent(resource.spec.agent):
         return None
-    return OcfDriver(context, resource, replace(sandbox.paths, in_drill=True))
+    return create_ocf_driver(context, resource, replace(sandbox.paths, in_drill=True))
 
 
 def _explain_not_drillable(resource: pb.OcfResource) -> str:

@@ -74,6 +74,16 @@ class StopMarker:
         self.path.unlink(missing_ok=True)
 
 
+def suggest_manual_stop(error: HasysError, marker: Path) -> str:
+    """Return the error of a stop, followed by the way out if the stop can never succeed."""
+    return msg(
+        "ocf.stop_manually",
+        "{cause}; if you stop it manually, confirm that by deleting {path}",
+        cause=error,
+        path=marker,
+    )
+
+
 def request_stops(records: RuntimeRecords, group: str, *, keep: Container[str] = ()) -> None:
     """Request the stop of every resource of the group that has a marker, except for those named in ``keep``."""
     for path in (records.directory / _DIRECTORY / group).glob("*"):
@@ -161,12 +171,7 @@ class PendingStops:
         try:
             await stop_instance(ActionRunner(record.resource, paths), record, paths.cgroup, needs_proof=True)
         except HasysError as e:
-            cause = msg(
-                "ocf.stop_manually",
-                "{cause}; if you stop it manually, confirm that by deleting {path}",
-                cause=e,
-                path=marker.request_path,
-            )
+            cause = suggest_manual_stop(e, marker.request_path)
             if is_repeated and (name, record) not in self._reported:
                 self._reported.add((name, record))
                 log.warning("%s/%s: %s", group, name, cause)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+import os
 import signal
 import time
 from contextlib import suppress
@@ -10,7 +12,8 @@ from dataclasses import replace
 import anyio
 from anyio import to_thread
 
-from hasys.api.schema.kinds.ocf_resource import is_process_agent
+from hasys.api.schema.kinds.ocf_resource import find_mount, is_process_agent
+from hasys.linux.disks.device import disk_at
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.ocf.environment import action_timeout, monitor_interval
@@ -20,12 +23,23 @@ from hasys.resources.application import process
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS
 from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS, Process
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
-from hasys.resources.driver import DriverContext, PermanentError, State, Supervision
+from hasys.resources.driver import (
+    DriverContext,
+    FenceTarget,
+    MountTarget,
+    PermanentError,
+    State,
+    StopTarget,
+    Supervision,
+    TemporaryError,
+)
 from hasys.resources.ocf import processes
 from hasys.resources.ocf.actions import ActionResult, ActionRunner
 from hasys.resources.ocf.instance_record import InstanceRecord, encode_resource, stop_instance
-from hasys.resources.ocf.pending_stops import StopMarker
+from hasys.resources.ocf.pending_stops import StopMarker, suggest_manual_stop
 from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
 
 CGROUP_POLL_SECONDS = 0.25
 """The interval between checks whether all processes have exited, which triggers a monitor action."""
@@ -68,10 +82,31 @@ class OcfService(Service):
         resource.spec.timeouts.CopyFrom(spec.timeouts)
         return ActionRunner(resource, self.paths)
 
+    def fence_targets(self) -> tuple[FenceTarget, ...]:
+        stop = StopTarget(str(self.marker.path))
+        if (mount := find_mount(self._resource.spec)) is None:
+            return (stop,)
+        disk, root = disk_at(mount.device), os.stat("/").st_dev
+        if disk.number == f"{os.major(root)}:{os.minor(root)}":  # A fence unmounts every mount of the device.
+            return (stop,)
+        return stop, MountTarget(mount.device, mount.point, disk.number, disk.seq)
+
+    def redact(self, output: str) -> str:
+        return self.runner.redact(output)
+
     # ------------------------------------------------------------ adoption
     async def adopt(self) -> bool:
         record = self._record
         return record is not None and record.is_started and self.paths.is_record_current(self.paths.load_record())
+
+    def can_take_over(self, previous: Service) -> bool:
+        if not isinstance(previous, OcfService) or not super().can_take_over(previous):
+            return False
+        if previous.marker.path != self.marker.path:  # The resource was renamed, and its cgroup has the old name.
+            return False
+        old, new = previous._resource.spec.parameters, self._resource.spec.parameters
+        metadata = previous.runner.metadata
+        return old == new or (metadata is not None and can_reload(metadata, old, new))
 
     def take_over(self, previous: Service) -> None:
         super().take_over(previous)
@@ -79,14 +114,22 @@ class OcfService(Service):
         self.runner.metadata, self.runner.secrets = previous.runner.metadata, previous.runner.secrets
         self.status, self._escaped = previous.status, previous._escaped
 
+    async def is_running_unrecorded(self) -> bool:
+        try:
+            result = await self.runner.probe()
+            cause = "" if result.is_active else result.cause
+        except HasysError as e:
+            cause = str(e)
+        if cause:
+            log.warning("%s: cannot be taken in place: %s", self.paths.instance.name, cause)
+        return not cause
+
     async def take_in_place(self) -> None:
-        """Bring a service that another manager started under the fence, without restarting it."""
         await self.runner.load(needs_secrets=True)
-        result = await self.runner.probe()
-        if not result.is_active:
-            raise PermanentError(result.cause)
-        await self._context.wait_for_permit()
         await self._finish_start(InstanceRecord(encode_resource(self._resource), time.monotonic()))
+
+    async def detach(self) -> None:
+        self.marker.remove()
 
     async def wait_for_external_start(self) -> None:
         while True:
@@ -238,8 +281,10 @@ class OcfService(Service):
         record = self._record
         if record is None:
             return ""
-        error = await stop_instance(
-            self._runner_for(record), record, self.paths.cgroup, needs_proof=self.marker.exists()
-        )
+        runner, has_marker = self._runner_for(record), self.marker.exists()
+        try:
+            error = await stop_instance(runner, record, self.paths.cgroup, needs_proof=has_marker)
+        except HasysError as e:
+            raise TemporaryError(suggest_manual_stop(e, self.marker.path) if has_marker else str(e)) from None
         self.marker.remove()
         return error

@@ -15,16 +15,22 @@ import pytest
 
 from hasys.api.schema.kinds import ocf_resource
 from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.ocf.agents import agent_path
+from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
-from hasys.resources.driver import PermanentError, State, Supervision, TemporaryError
+from hasys.resources.application.output_files import pipe_path
+from hasys.resources.application.process import CommandSpec
+from hasys.resources.application.service_restart_supervisor import SupervisedDriver
+from hasys.resources.driver import State, Supervision, TemporaryError
 from hasys.resources.kind_registration import PreflightContext
 from hasys.resources.ocf import actions
-from hasys.resources.ocf.driver import OcfDriver
+from hasys.resources.ocf.driver import create_ocf_driver
+from hasys.resources.ocf.instance_record import InstanceRecord, encode_resource
 from hasys.resources.ocf.pending_stops import PendingStops, StopMarker, request_stops
 from hasys.resources.ocf.standby_probe import StandbyProber
 from hasys.v1 import objects_pb2 as pb
-from tests.integration.resources.kernel.test_service_drivers import DriverHarness, running, until
 from tests.proofs import proves
+from tests.support.resources.driver_harness import DriverHarness, running, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
@@ -73,14 +79,14 @@ class OcfHarness(DriverHarness):
         metadata = pb.Metadata(group="web", name=name)
         return pb.OcfResource(metadata=metadata, spec=pb.OcfResourceSpec(agent=agent, parameters=parameters, **spec))
 
-    def driver(self, agent: str = STATEFUL, name: str = "step", **settings: Any) -> OcfDriver:
+    def driver(self, agent: str = STATEFUL, name: str = "step", **settings: Any) -> SupervisedDriver:
         context, paths = self.driver_context()
         instance = replace(context.instance, name=name)
         context = replace(
             context, instance=instance, is_adopting=lambda: self.is_adopting, get_supervision=lambda: self.supervision
         )
         paths = replace(paths, instance=instance, cgroup=Cgroup(self.base.path / "groups/web" / name))
-        return OcfDriver(context, self.resource(agent, name, **settings), paths)
+        return create_ocf_driver(context, self.resource(agent, name, **settings), paths)
 
     def script(self, action: str, text: str) -> None:
         (self.directory / "script").write_text(text)
@@ -267,6 +273,23 @@ async def test_new_agent_adopts_the_resource_and_applies_changes_that_it_missed(
     assert node.calls() == ["start a", "reload-agent a2", "stop a2", "start b"]
 
 
+async def test_new_agent_waits_for_a_start_action_that_is_still_running(node: OcfHarness) -> None:
+    environment = {"OCF_RESKEY_dir": str(node.directory), "OCF_RESOURCE_INSTANCE": node.instance}
+    node.script("start", "until [ -e proceed ]; do sleep 0.01; done")
+    driver = node.driver()
+    paths = driver._service.paths
+    command = CommandSpec((str(agent_path(STATEFUL)), "start"), environment=environment)
+    action = await process.start(command, paths.cgroup, pipe_path(paths.output_file()))
+    record = InstanceRecord(encode_resource(node.resource()), 0, start_pid=action.pid, start_ticks=action.start_ticks)
+    paths.save_record(**record.to_json())
+    assert not await driver.adopt()
+    async with running(driver, State.STARTING):
+        await anyio.Path(node.directory / "proceed").touch()
+        await until(lambda: driver.condition.state is State.RUNNING)
+    assert action.has_exited()
+    assert (node.calls(), node.marker.exists()) == (["start"], True)
+
+
 async def test_only_reloadable_parameters_change_without_a_restart(node: OcfHarness) -> None:
     driver = node.driver(parameters={"size": "1"})
     async with running(driver):
@@ -324,9 +347,8 @@ async def test_adoption_starts_nothing_if_the_resource_is_not_running(node: OcfH
     node.is_adopting = True
     driver = node.driver()
     assert not await driver.adopt()
-    with pytest.raises(PermanentError, match="service not running"):
-        await driver.run()
-    assert node.calls() == []
+    await driver.run()
+    assert (driver.condition.state, node.calls()) == (State.FAILED, [])
 
 
 async def test_daemon_whose_processes_are_not_found_relies_on_its_stop_action(node: OcfHarness) -> None:

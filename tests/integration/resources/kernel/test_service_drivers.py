@@ -8,23 +8,18 @@ from __future__ import annotations
 import os
 import shlex
 import subprocess
-import time
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import anyio
 import pytest
 
-from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import driver as application
-from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
-from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver
 from hasys.resources.command import CommandDriver
-from hasys.resources.driver import CgroupTarget, Driver, DriverContext, ResourceInstance, State, TemporaryError
+from hasys.resources.driver import CgroupTarget, State, TemporaryError
 from hasys.resources.systemd_unit.driver import START_LINK, clean_up_after_fence, create_systemd_unit_driver
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.v1 import objects_pb2 as pb
@@ -33,6 +28,7 @@ from tests.support.lab import fake_systemctl
 from tests.support.lab.booted import boot, wait_booted
 from tests.support.lab.environment import lab_or_skip
 from tests.support.messages import ends_with_message, english, has_message, pattern, starts_with_message
+from tests.support.resources.driver_harness import DriverHarness, running, until
 
 pytestmark = [
     pytest.mark.lab,
@@ -45,59 +41,11 @@ FAST_RESTART.start_time.FromMilliseconds(20)
 FAST_RESTART.backoff.FromMilliseconds(10)
 
 
-class DriverHarness:
-    """The cgroup, files and recorded events of the resources of one test."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.base = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
-        self.base.create()
-        self.outputs, self.records = OutputFiles(directory / "output"), RuntimeRecords(directory / "resources")
-        self.events: list[str] = []
-
-    def driver_context(self, epoch: int = 1) -> tuple[DriverContext, ServicePaths]:
-        instance = ResourceInstance("n1", "web", "step", epoch)
-        context = DriverContext(
-            instance, anyio.lowlevel.checkpoint, lambda: None, lambda r, c: self.events.append(f"{r}: {c}")
-        )
-        helpers = Cgroup(self.base.path / "agent" / "web.step")
-        return context, ServicePaths(
-            instance, Cgroup(self.base.path / "groups/web/step"), helpers, self.records, self.outputs
-        )
-
-    def read_log(self, name: str = "said") -> str:
-        file = self.directory / name
-        return file.read_text() if file.exists() else ""
-
-    def close(self) -> None:
-        self.base.kill()
-        deadline = time.monotonic() + 5
-        while self.base.is_populated() and time.monotonic() < deadline:
-            os.sched_yield()
-        self.base.remove()
-
-
 @pytest.fixture
 def harness(tmp_path: Path) -> Iterator[DriverHarness]:
     driver_harness = DriverHarness(tmp_path)
     yield driver_harness
     driver_harness.close()
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    with anyio.fail_after(10):
-        while not condition():  # noqa: ASYNC110  # Other processes send no notification.
-            await anyio.sleep(0.005)
-
-
-@asynccontextmanager
-async def running(driver: Driver, *states: State) -> AsyncIterator[None]:
-    """Run the driver until it reaches one of ``states``, and keep it running until the context exits."""
-    async with anyio.create_task_group() as tasks:
-        tasks.start_soon(driver.run)
-        await until(lambda: driver.condition.state in (states or (State.RUNNING, State.FAILED)))
-        yield
-        tasks.cancel_scope.cancel()
 
 
 # ---------------------------------------------------------------- Command
