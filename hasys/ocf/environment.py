@@ -77,6 +77,7 @@ def action_environment(
         environment["OCF_CHECK_LEVEL"] = str(check_level)
     if command_directory is not None:
         environment |= {"PATH": f"{command_directory}:{SYSTEM_PATH}", "HA_SBIN_DIR": str(command_directory)}
+        environment["CIB_file"] = "/dev/null"  # A real command that is called by its path then reaches no cluster.
     return environment
 
 

@@ -26,6 +26,8 @@ MAX_PASSES = 10
 """The limit on the passes that catch the processes which were forked during the previous pass."""
 _MOVABLE_UNIT = re.compile(r"pacemaker(_remote)?\.service|session-\w+\.scope")
 _PID_DIRECTIVE = re.compile(r"""^\s*(?:pid|PidFile)\s+["']?(/[^\s;"'$]+)""", re.MULTILINE)
+_PID_LINE = re.compile(r" *([0-9]{1,9}) *$", re.MULTILINE)
+"""The first line of a PID file. A login shell may have written its banner there instead."""
 _MAX_FILE_BYTES = 256 * 1024
 
 
@@ -100,7 +102,7 @@ def _find_processes(resource: pb.OcfResource, metadata: Metadata) -> set[int]:
     if command_line := find_command_line_pattern(resource.spec):
         found |= {pid for pid in parents if command_line.match(_read(f"{PROC}/{pid}/cmdline"))}
     for path in find_pid_files(resource, metadata):
-        if (match := re.match(r"\s*([0-9]{1,9})\b", _read(path))) and int(match[1]) in parents:
+        if (match := _PID_LINE.match(_read(path))) and int(match[1]) in parents:
             found.add(int(match[1]))
     while children := {pid for pid, parent in parents.items() if parent in found} - found:
         found |= children
