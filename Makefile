@@ -246,7 +246,8 @@ overload: $(STAMP)  ## suite: the tests that saturate this machine or need it id
 	@$(BIN)/pytest -q -m exclusive $(KERNELS)
 
 deep: $(STAMP)  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
-	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server bc $(PACEMAKER) $(PATRONI)
+	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server bc $(PACEMAKER) $(PATRONI) \
+		redis-server tgt qemu-utils qemu-block-extra
 	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 
@@ -313,7 +314,7 @@ old-systems: $(STAMP)  ## suite: replicated directories on Linux 5.10, and hasys
 	@$(BIN)/pytest -q tests/e2e/old_systems $(ARGS)
 
 vm-test: $(STAMP)  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
-	@sh tools/debian.sh $(GUESTS) mariadb-server dpkg-dev elfutils
+	@sh tools/debian.sh $(GUESTS) mariadb-server dpkg-dev elfutils qemu-utils qemu-block-extra
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/vm $(ARGS)
 

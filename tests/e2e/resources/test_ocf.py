@@ -13,6 +13,7 @@ from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests.proofs import proves
+from tests.support.lab.disks import TwoKernelDisk
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
 
@@ -107,9 +108,11 @@ def test_nginx_is_adopted_restarted_probed_drilled_and_fenced(cluster: Cluster) 
     n1.kill("agent")
     cluster.wait_redundant("web")
     assert n1.run("cat", "/run/nginx.pid") == pid
-    n1.run("kill", "-QUIT", pid.strip())
+    n1.run("kill", "-KILL", pid.strip())  # The workers survive, keep the port, and are missed by the agent's stop.
     until(lambda: "ResourceRestarted" in cluster.hasys("events"), 60, "a restart in place")
-    until(lambda: fetch_page(cluster) == "n1", 60, "nginx to answer again")
+    assert cluster.wait_redundant("web") == "n1"
+    assert n1.run("cat", "/run/nginx.pid") != pid
+    assert fetch_page(cluster) == "n1"
 
     cluster.hasys("drill", "web", timeout=120)
     cluster.lab.partition(["n1"], ["n2", "w"])
@@ -142,6 +145,78 @@ def test_redis_on_a_replicated_directory_loses_no_acknowledged_write(cluster: Cl
     cluster.lab.power_off(second)
     until(lambda: query("get", "counter").isdecimal(), 60, "Redis to answer from the other node")
     assert query("get", "counter") == "100"
+
+
+@pytest.mark.deep
+def test_file_system_is_unmounted_before_the_next_node_mounts_it(cluster: Cluster) -> None:
+    n1, n2 = (cluster.lab.machines[node] for node in ("n1", "n2"))
+    disk = TwoKernelDisk(cluster.lab.record.data / "disk.img", [n1, n2])
+    cluster.lab.on_close(disk.close)
+    parameters = {"device": disk.device, "directory": "/srv/data", "fstype": "ext4"}
+    with pytest.raises(LabError, match="did you mean 'fstype'"):
+        cluster.apply(group_manifest() + manifest("files", "Filesystem", {**parameters, "fs_type": "ext4"}))
+    cluster.apply(group_manifest() + manifest("files", "Filesystem", parameters))
+    assert cluster.wait_redundant("web") == "n1"
+    write(n1, "/srv/data/file", "kept")
+    cluster.hasys("switchover", "web", timeout=120)
+    assert cluster.wait_redundant("web") == "n2"
+    assert (n2.run("cat", "/srv/data/file"), disk.users()) == ("kept", ("n2",))
+    cluster.lab.partition(["n2"], ["n1", "w"])
+    cluster.wait_running("web", "n1")
+    assert (n1.run("cat", "/srv/data/file"), disk.users()) == ("kept", ("n1",))
+
+
+@pytest.mark.deep
+@pytest.mark.skipif(not (shutil.which("tgtd") and shutil.which("qemu-io")), reason="needs tgt and qemu-block-extra")
+def test_iscsi_unit_keeps_its_data_through_a_switchover_and_a_partition(cluster: Cluster, tmp_path: Path) -> None:
+    iqn, image = "iqn.2026-01.com.example:disk", tmp_path / "unit.img"
+    image.write_bytes(bytes(1 << 20))
+    n1, n2 = (cluster.lab.machines[node] for node in ("n1", "n2"))
+
+    def list_targets(machine: Machine) -> str:
+        return machine.run("tgtadm", "--lld", "iscsi", "--op", "show", "--mode", "target")
+
+    def access_unit(command: str) -> bool:
+        try:
+            output = cluster.lab.client.run("qemu-io", "-f", "raw", "-c", command, f"iscsi://{ADDRESS}/{iqn}/1")
+        except LabError:
+            return False
+        return "65536/65536 bytes" in output and "failed" not in output
+
+    for machine in (n1, n2):
+        machine.run("sh", "-c", "tgtd >/dev/null 2>&1; until tgtadm --op show --mode system; do sleep 0.1; done")
+    unit = {"implementation": "tgt", "target_iqn": iqn, "lun": "1", "path": str(image)}
+    cluster.apply(
+        group_manifest()
+        + manifest(
+            "target", "iSCSITarget", {"implementation": "tgt", "iqn": iqn, "tid": "1", "allowed_initiators": "ALL"}
+        )
+        + manifest("unit", "iSCSILogicalUnit", unit, "target")
+        + address_manifest(f"{ADDRESS}/24").replace("spec: {", "spec: {after: [unit], ")
+    )
+    assert cluster.wait_redundant("web") == "n1"
+    assert access_unit("write -P 0xa7 0 64k")
+    cluster.hasys("switchover", "web", timeout=120)
+    assert cluster.wait_redundant("web") == "n2"
+    assert (access_unit("read -P 0xa7 0 64k"), list_targets(n1)) == (True, "")
+    cluster.lab.partition(["n2"], ["n1", "w"])
+    cluster.wait_running("web", "n1")
+    assert access_unit("read -P 0xa7 0 64k")
+    until(lambda: not list_targets(n2), 60, "the isolated node to remove its target")
+
+
+@pytest.mark.deep
+def test_farm_runs_the_agent_on_every_node_until_it_is_deleted(cluster: Cluster) -> None:
+    farm = "apiVersion: hasys/v1\nkind: Group\nmetadata: {name: web}\n"
+    cluster.apply(farm + "spec: {mode: Farm, nodes: [{name: n1}, {name: n2}]}\n" + manifest("app", "Dummy", {}))
+
+    def count_running() -> int:
+        machines = (cluster.lab.machines[node] for node in cluster.nodes)
+        return sum("Dummy-web_app" in machine.run("find", "/run", "-maxdepth", "2") for machine in machines)
+
+    until(lambda: count_running() == 2, 60, "both instances")
+    cluster.hasys("delete", "group", "web", timeout=120)
+    until(lambda: count_running() == 0, 60, "both instances to stop")  # They are deleted after the farm.
 
 
 STICKY_AGENT = """#!/bin/sh
