@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.lab.cluster import group_of
+from hasys.lab.cluster import application_manifest, group_manifest, group_of
 from hasys.lab.shell import LabError, until
 from tests.proofs import proves
 from tests.support.lab.replicated_directory import DirectoryWorkload, directory_workload
@@ -82,6 +82,31 @@ def test_d2_restarted_agent_adopts_worker_and_switchover_loses_nothing(env: Dire
     env.cluster.hasys("switchover", "shop", timeout=60)
     assert env.wait_in_sync() == other_node(env, active)
     assert_replicas_consistent(env, since=before)
+
+
+@pytest.mark.deep
+@proves("K4")
+def test_follower_with_a_directory_loses_nothing_when_its_anchor_moves(env: DirectoryWorkload) -> None:
+    active, before = env.wait_in_sync(), len(env.acknowledged())
+    other = other_node(env, active)
+    env.cluster.apply(
+        group_manifest("anchor", {active: 100, other: 50})
+        + application_manifest(["sleep", "1d"], "idle", "anchor", {"after": []})
+    )
+    try:
+        env.cluster.wait_running("anchor", active)
+        env.cluster.apply(group_manifest("shop").replace("spec: {", "spec: {placement: {with: anchor}, "))
+        env.cluster.hasys("switchover", "anchor", timeout=60)
+        env.cluster.wait_running("shop", other, 40)
+        env.wait_in_sync()
+        env.cluster.lab.power_off(other)
+        env.cluster.wait_running("shop", active, 40)
+        assert not env.missing(active)
+        env.cluster.restore()
+        assert_replicas_consistent(env, since=before)
+    finally:
+        env.cluster.apply(group_manifest("shop"))
+        env.cluster.hasys("delete", "group", "anchor", timeout=100)
 
 
 @proves("D3", "D7")
