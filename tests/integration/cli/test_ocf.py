@@ -120,7 +120,8 @@ def test_stored_resource_is_checked_again_only_on_a_new_node(hasys: Run, cluster
     assert hasys("apply", "-f", "-", text=text).exit_code == 0
     cluster.view.nodes.add(name="n3", role="Voter", state="Ready")
     cluster.errors = {name: NotFound(f"{name}: not installed") for name in ("n1", "n2", "n3")}
-    assert hasys("apply", "-f", "-", text=text).stderr == ""
+    result = hasys("apply", "-f", "-", text=text)
+    assert (result.exit_code, "not installed" in result.stderr) == (0, False)
     group = "apiVersion: hasys/v1\nkind: Group\nmetadata: {name: web}\nspec: {nodes: [{name: n1}, {name: n3}]}\n---\n"
     warnings = hasys("apply", "-f", "-", text=group + text).stderr
     assert ("n1: not installed" in warnings, "n3: not installed" in warnings) == (False, True)
