@@ -47,18 +47,18 @@ ACTIVE_CODES = frozenset((ExitCode.SUCCESS, ExitCode.RUNNING_PROMOTED, ExitCode.
 DEGRADED_CODES = frozenset((ExitCode.DEGRADED, ExitCode.DEGRADED_PROMOTED))
 
 _MEANINGS: dict[int, str] = {
-    ExitCode.SUCCESS: msg("ocf.exit.success", "success"),
-    ExitCode.ERROR: msg("ocf.exit.error", "unspecified error"),
-    ExitCode.INVALID_PARAMETER: msg("ocf.exit.invalid_parameter", "invalid parameter"),
-    ExitCode.UNIMPLEMENTED: msg("ocf.exit.unimplemented", "action not implemented"),
-    ExitCode.INSUFFICIENT_PRIVILEGE: msg("ocf.exit.insufficient_privilege", "insufficient privilege"),
-    ExitCode.NOT_INSTALLED: msg("ocf.exit.not_installed", "required software not installed"),
-    ExitCode.NOT_CONFIGURED: msg("ocf.exit.not_configured", "invalid configuration"),
-    ExitCode.NOT_RUNNING: msg("ocf.exit.not_running", "service not running"),
-    ExitCode.RUNNING_PROMOTED: msg("ocf.exit.running_promoted", "running in the promoted role"),
-    ExitCode.FAILED_PROMOTED: msg("ocf.exit.failed_promoted", "failed in the promoted role"),
-    ExitCode.DEGRADED: msg("ocf.exit.degraded", "running but degraded"),
-    ExitCode.DEGRADED_PROMOTED: msg("ocf.exit.degraded_promoted", "promoted but degraded"),
+    ExitCode.SUCCESS: msg("ocf_exit.success", "success"),
+    ExitCode.ERROR: msg("ocf_exit.error", "unspecified error"),
+    ExitCode.INVALID_PARAMETER: msg("ocf_exit.invalid_parameter", "invalid parameter"),
+    ExitCode.UNIMPLEMENTED: msg("ocf_exit.unimplemented", "action not implemented"),
+    ExitCode.INSUFFICIENT_PRIVILEGE: msg("ocf_exit.insufficient_privilege", "insufficient privilege"),
+    ExitCode.NOT_INSTALLED: msg("ocf_exit.not_installed", "required software not installed"),
+    ExitCode.NOT_CONFIGURED: msg("ocf_exit.not_configured", "invalid configuration"),
+    ExitCode.NOT_RUNNING: msg("ocf_exit.not_running", "service not running"),
+    ExitCode.RUNNING_PROMOTED: msg("ocf_exit.running_promoted", "running in the promoted role"),
+    ExitCode.FAILED_PROMOTED: msg("ocf_exit.failed_promoted", "failed in the promoted role"),
+    ExitCode.DEGRADED: msg("ocf_exit.degraded", "running but degraded"),
+    ExitCode.DEGRADED_PROMOTED: msg("ocf_exit.degraded_promoted", "promoted but degraded"),
 }
 
 
@@ -73,9 +73,9 @@ def severity_of(code: int | None) -> Severity:
 def describe_exit_code(code: int) -> str:
     """Return a description such as ``exit status 7, service not running``. A negative code is a signal."""
     if code < 0:
-        return msg("ocf.exit.signal", "killed by signal {signal}", signal=-code)
+        return msg("ocf_exit.signal", "killed by signal {signal}", signal=-code)
     meaning = _MEANINGS.get(code, _MEANINGS[ExitCode.ERROR])
-    return msg("ocf.exit.status", "exit status {status}, {cause}", status=code, cause=meaning)
+    return msg("ocf_exit.status", "exit status {status}, {cause}", status=code, cause=meaning)
 
 
 def exit_reason(output: str) -> str:
