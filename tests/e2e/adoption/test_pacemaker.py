@@ -110,7 +110,7 @@ def test_client_misses_nothing_in_repeated_adoptions(lab: PacemakerLab, writer: 
         pings, commits = lab.probe.outage(began), writer.outage(began)
         missed.append(pings.felt)
         print(f"\nround {number + 1} took {time.monotonic() - began:.0f} s; longest gaps in ms:", end=" ")
-        print(f"pings {pings.felt * 1000:.0f}, commits {commits.felt * 1000:.0f}", flush=True)
+        print(f"pings {pings.longest * 1000:.0f}, commits {commits.longest * 1000:.0f}", flush=True)
     assert max(missed) <= MAX_MISSED_SECONDS
     assert not writer.lost()
 
