@@ -77,15 +77,17 @@ async def wait_until_running(cluster: Client, applied: Iterable[Ref], timeout: f
 async def wait_until_gone(cluster: Client, deleted: Iterable[Ref], timeout: float) -> None:
     """Wait until no node can have any of the ``deleted`` objects."""
     refs = tuple(deleted)
+    groups = {ref.name for ref in refs if ref.kind == "Group"}
+
+    def describe_remaining(objects: ObjectCache) -> list[str]:
+        # A farm is gone before its instances, which run its services.
+        instances = [ref for ref, obj in objects.items() if obj.group.metadata.owner in groups]
+        return [_describe_pending_deletion(ref, objects) for ref in (*refs, *instances) if ref in objects]
+
     unconfirmed = msg(
         "object_wait.deletion_unconfirmed", "the deletion is stored, but cannot confirm that it is complete"
     )
-    await _watch_groups_until(
-        cluster,
-        lambda objects: [_describe_pending_deletion(ref, objects) for ref in refs if ref in objects],
-        timeout,
-        unconfirmed,
-    )
+    await _watch_groups_until(cluster, describe_remaining, timeout, unconfirmed)
 
 
 def _describe_pending_deletion(ref: Ref, objects: ObjectCache) -> str:

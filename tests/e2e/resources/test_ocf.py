@@ -216,7 +216,7 @@ def test_farm_runs_the_agent_on_every_node_until_it_is_deleted(cluster: Cluster)
 
     until(lambda: count_running() == 2, 60, "both instances")
     cluster.hasys("delete", "group", "web", timeout=120)
-    until(lambda: count_running() == 0, 60, "both instances to stop")  # They are deleted after the farm.
+    assert count_running() == 0
 
 
 STICKY_AGENT = """#!/bin/sh

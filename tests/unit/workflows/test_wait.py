@@ -131,6 +131,15 @@ async def test_deletion_completes_when_object_is_gone() -> None:
     await wait_until_gone(cluster, [ADDRESS], 5.0)
 
 
+async def test_deletion_of_farm_waits_for_its_instances() -> None:
+    cluster, instance = FakeCluster(), pb.Object(group=pb.Group(metadata=pb.Metadata(name="web.n1", owner="web")))
+    cluster.put(instance)
+    with pytest.raises(TimedOut, match=pattern("object_wait.being_deleted", ref="Group/web.n1")):
+        await wait_until_gone(cluster, [GROUP], 0.01)
+    cluster.changes = [deleted(instance)]
+    await wait_until_gone(cluster, [GROUP], 5.0)
+
+
 async def test_deletion_timeout_names_node_that_may_still_hold_object() -> None:
     cluster = FakeCluster()
     group = web_group()
