@@ -34,7 +34,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> PhaseOverride:
     assert adoption is not None
     if adoption.phase is AdoptionPhase.TAKING_OVER:
         if not assigned and adoption.holder in builder.nodes:
-            cause = msg("placement.adopted_in_place", "{product} runs it there", product=adoption.product)
+            cause = msg("placement.adopted_in_place", "it was running there under {product}", product=adoption.product)
             builder.set_group_assignment(name, group.assignment.move_to(adoption.holder, cause, revoke=False))
             builder.add_group_event(name, "GroupAssigned", node=adoption.holder, cause=cause)
         return None
