@@ -50,6 +50,7 @@ REQUESTS: list[protocol.Request] = [
     protocol.ReportServing("web", 3, True),
     protocol.SetStandalone("web", True),
     protocol.ApplyPolicy(1, 2, True),
+    protocol.Detach("web", 3, (Address("eth0", "192.0.2.10"),)),
 ]
 """The request on each line of the golden file. Its ID is the line number."""
 

@@ -16,14 +16,14 @@ from hasys.v1 import objects_pb2 as pb
 ROOT = Path(hasys.__file__).parent
 HINT = "see 'Adding a kind of resource' in docs/development/README.md"
 
-NOT_GENERIC = ("workflows/new_services/", "workflows/service_manifest.py", "importing/", "lab/")
+NOT_GENERIC = ("workflows/new_services/", "workflows/service_manifest.py", "importing/", "adoption/", "lab/")
 """The code that writes manifests, and may therefore name any kind."""
 ALLOWED: dict[str, tuple[str, ...]] = {
     "VirtualIP": (
         # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
         "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/group_teardown.py",
-        "reconciler/virtual_ip_index.py", "reconciler/group_detachment.py", "adoption/",
+        "reconciler/virtual_ip_index.py", "reconciler/group_detachment.py", "api/schema/offline_validation.py",
         # An address must not be saved in a network profile.
         "node/doctor/saved_virtual_ips.py",
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.
