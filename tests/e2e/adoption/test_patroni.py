@@ -277,7 +277,7 @@ def test_address_of_vip_manager_becomes_a_virtual_ip() -> None:
         patroni.cluster.hasys("switchover", GROUP, timeout=TIMEOUT_SECONDS)
         patroni.wait_managed_by_hasys()
         writer.wait_for_commit()
-        print("reversal", measure(writer, lambda: (patroni.revert(), pause(3))))
+        print("reversal", measure(writer, patroni.revert))
         assert holders() == ["n2"]
         patroni.patronictl("switchover", "--force")
         until(lambda: holders() == ["n1"], TIMEOUT_SECONDS, "vip-manager to move the address")

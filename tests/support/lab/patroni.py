@@ -50,9 +50,11 @@ find /usr/lib/systemd/system-generators -type f ! -name 'postgresql*' -delete
 """
 """Removes the machine's view of the host's database, and the units that would slow down every reload of systemd."""
 _CERTIFICATE = "/etc/patroni/api.pem"
-_CREATE_CERTIFICATE = f"""
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=api -keyout - -out - >{_CERTIFICATE}
-"""
+_CREATE_CERTIFICATE = (
+    "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=api -keyout - -out - "
+    "-addext subjectAltName=IP:10.77.0.1,IP:10.77.0.2,IP:10.77.0.3"
+)
+"""Prints a key and a certificate that all members share, so that they trust each other."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +129,7 @@ class PatroniLab:
         self.config = f"/etc/patroni/{GROUP}.yml" if setup.is_debian else "/etc/patroni/config.yml"
         self.data = f"/var/lib/postgresql/{version}/main" if setup.is_debian else "/var/lib/postgresql/data"
         self.config_dir = f"/etc/postgresql/{version}/main" if setup.is_debian else self.data
+        self._certificate = "" if setup.is_debian else self.lab.client.run(*_CREATE_CERTIFICATE.split())
         self.etcd = booted.bare(self.lab, "etcd", 9, whole=True)
 
     def member_name(self, node: str) -> str:
@@ -180,7 +183,8 @@ class PatroniLab:
             machine.run("tee", f"/etc/patroni/{GROUP}.vip", feed=text)
 
     def _use_upstream_layout(self, machine: Machine, config: dict[str, Any]) -> None:
-        machine.run("sh", "-ec", _CREATE_CERTIFICATE)
+        machine.run("tee", _CERTIFICATE, feed=self._certificate)
+        config["restapi"]["cafile"] = _CERTIFICATE
         config["name"], config["etcd3"] = self.member_name(machine.name), config.pop("etcd")
         config["restapi"] |= {"certfile": _CERTIFICATE, "authentication": {"username": "admin", "password": "secret"}}
         config["postgresql"]["authentication"]["superuser"]["password"] = "secret"
