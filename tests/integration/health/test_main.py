@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -17,24 +16,10 @@ from hasys.node.health.main import HealthChecker
 from hasys.util.http_server import HttpServer
 from hasys.v1 import api_pb2 as api
 from tests.proofs import proves
+from tests.support.health.fakes import FakeGuard, http_request
 from tests.support.health.groups import make_group
 
 pytestmark = [pytest.mark.anyio, proves("E5")]
-
-
-class FakeGuard:
-    """A guard socket that answers status requests in the format of the real guard."""
-
-    def __init__(self) -> None:
-        self.permitted, self.unresponsive, self.requests = True, False, 0
-
-    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        while line := await reader.readline():
-            self.requests += 1
-            if not self.unresponsive:
-                groups = [{"group": "web", "planned": [3, 1], "permitted": self.permitted}]
-                writer.write(json.dumps({"id": json.loads(line)["id"], "ok": True, "groups": groups}).encode() + b"\n")
-        writer.close()
 
 
 @asynccontextmanager
@@ -54,14 +39,6 @@ async def health_server(directory: Path, guard: FakeGuard) -> AsyncIterator[tupl
         task.cancel()
         await asyncio.wait([task])
         server.close()
-
-
-async def http_request(port: int, request: str) -> tuple[int, str]:
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    writer.write(f"{request}\r\n\r\n".encode())
-    response = (await reader.read()).decode()
-    writer.close()
-    return int(response.split()[1]), response.partition("\r\n\r\n")[2]
 
 
 async def test_endpoint_returns_200_and_503_as_soon_as_guard_withdraws_permit(

@@ -18,8 +18,8 @@ from hasys.node.health.patroni_checks import CheckResponder, Endpoint
 from hasys.resources.postgresql.handover.state import Handover, write_handover
 from hasys.resources.postgresql.patroni_checks import EndpointSettings, ServerHealth, passes_check
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
-from tests.integration.health.test_main import FakeGuard, http_request
 from tests.proofs import proves
+from tests.support.health.fakes import FakeGuard, http_request
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.anyio, proves("J10")]
