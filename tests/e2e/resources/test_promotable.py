@@ -134,7 +134,7 @@ def test_precondition_of_the_guide_refuses_a_replica_whose_link_is_broken(redis:
     primary = redis.cluster.machine(active)
     primary.run("redis-cli", "acl", "setuser", "default", "-psync", "-sync")
     primary.run("redis-cli", "client", "kill", "type", "replica")
-    redis.until(lambda: "master_link_down" in str(redis.cluster.status()), "the monitor to fail")
+    redis.until(lambda: "precondition replicating: sh: exit" in str(redis.latest_status()), "the monitor to fail")
     with pytest.raises(CommandFailed, match="precondition replicating"):
         redis.cluster.hasys("switchover", redis.group)
     primary.run("redis-cli", "acl", "setuser", "default", "+@all")
