@@ -132,7 +132,7 @@ async def test_deletion_completes_when_object_is_gone() -> None:
 
 
 async def test_deletion_of_farm_waits_for_its_instances() -> None:
-    cluster, instance = FakeCluster(), pb.Object(group=pb.Group(metadata=pb.Metadata(name="web.n1", owner="web")))
+    cluster, instance = FakeCluster(), pb.Group(metadata=pb.Metadata(name="web.n1", owner="web"))
     cluster.put(instance)
     with pytest.raises(TimedOut, match=pattern("object_wait.being_deleted", ref="Group/web.n1")):
         await wait_until_gone(cluster, [GROUP], 0.01)
