@@ -139,7 +139,8 @@ class ClusterStatus:
         self.nodes = {
             node.attrib["name"]: NodeStatus(
                 node.attrib["name"],
-                is_online=is_true(node.get("online")) and not is_true(node.get("unclean")),
+                # A pending node runs Corosync, but its Pacemaker is stopped or has not joined yet.
+                is_online=is_true(node.get("online")) and not any(is_true(node.get(k)) for k in ("unclean", "pending")),
                 is_remote=node.get("type") == "remote",
                 is_in_maintenance=is_true(node.get("maintenance")),
             )

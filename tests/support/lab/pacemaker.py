@@ -178,7 +178,7 @@ class PacemakerLab:
         return self._any_machine().run("cibadmin", "--query", "--scope", "configuration")
 
     def wait_online(self) -> None:
-        online = "nodes/node[@online='true']"
+        online = "nodes/node[@online='true'][@pending='false']"
         until(lambda: len(self.status().findall(online)) == len(self.machines), TIMEOUT_SECONDS, "every Pacemaker node")
 
     def was_fencing_requested(self) -> bool:

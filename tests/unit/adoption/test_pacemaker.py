@@ -234,6 +234,7 @@ def test_pause_waits_for_running_actions_and_for_the_disk(cluster: FakeCluster, 
         (lambda c: c.parameters["db"].update(pgport="5433"), "configuration_changed"),
         (lambda c: c.seen_on.update(db=[BETA]), "wrong_holder"),
         (lambda c: c.failed.add("db"), "resource_failed"),
+        (lambda c: c.online.update({BETA: 'online="true" pending="true"'}), "nodes_offline"),
         (lambda c: c.online.update({BETA: 'online="true" unclean="true"'}), "nodes_offline"),
     ],
 )
