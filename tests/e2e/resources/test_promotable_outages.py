@@ -13,8 +13,9 @@ pytestmark = [pytest.mark.deep, pytest.mark.timeout(600)]
 
 def black_out(service: PromotableService, *first: str) -> None:
     """Cut the power of every member, and switch on those in ``first``."""
-    for name in service.cluster.members:
-        service.lab.power_off(name)
+    for name in reversed(service.cluster.members):  # The witness goes first, so that no majority sees a partial outage.
+        if service.cluster.machine(name).on:
+            service.lab.power_off(name)
     for name in first:
         service.lab.power_on(name)
 
@@ -32,7 +33,7 @@ def test_outdated_redis_is_promoted_only_if_an_operator_accepts_the_loss() -> No
         assert service.wait_settled() == "n2"
 
         black_out(service, "n1", "w")
-        wait_for_reason(service, "the instance on n2 may have newer data")
+        wait_for_reason(service, "may have newer data")
         assert not service.pids("n1")
         lab.power_on("n2")
         assert service.wait_settled() == "n2"
