@@ -66,7 +66,7 @@ class AdoptionsService:
         return await self._resources.apply(apply_request, call, record)
 
     def _check_objects(self, objects: Iterable[pb.Object], planned: pb.Adoption) -> Iterator[Fault]:
-        for obj in objects:
+        for obj in filter(lambda obj: obj.WhichOneof("kind"), objects):  # Validation reports an empty object.
             ref = ref_of(obj)
             if ref.kind != "Fencing" and self._machine.get(ref) is not None:
                 yield Fault(ref, "", msg("adoption.object_exists", "exists already: an adoption only creates objects"))

@@ -189,7 +189,8 @@ class ResourcesService:
         if (version := self._already_applied_version(call)) is not None:
             return self._rebuild_apply_response(request, version)
         for obj in request.objects:
-            require_changeable(ref_of(obj), self._machine)
+            if obj.WhichOneof("kind"):  # Validation reports an empty object.
+                require_changeable(ref_of(obj), self._machine)
             if obj.HasField("group") and adoption is not None:
                 obj.group.status.adoption.CopyFrom(adoption)
             elif obj.group.status.HasField("adoption"):
