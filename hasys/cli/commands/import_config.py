@@ -18,6 +18,7 @@ from hasys.cli.import_input import DetectingGroup, ImportInput, read_input, read
 from hasys.cli.output_translation import translate, warn
 from hasys.importing import hasys_v5, keepalived, patroni, safekit, sources
 from hasys.importing.hasys_v5.installation import translate_installation
+from hasys.importing.keepalived.stop_script_detection import read_script_file
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error, to_comment_text
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -85,7 +86,7 @@ def keepalived_(file: str, nodes: Sequence[str]) -> None:
     addresses.
     """
     name, text = _read_input(file)
-    result = keepalived.translate(text, nodes, _read_script, path=None if file == "-" else Path(name))
+    result = keepalived.translate(text, nodes, read_script_file, path=None if file == "-" else Path(name))
     if not result.objects:
         _report_untranslated(result.skipped[:_SAMPLE_LINES])
         raise Refused(
@@ -243,20 +244,6 @@ def _single_text(source: ImportInput) -> str:
             )
         )
     return source.text
-
-
-def _read_script(path: str) -> str | None:
-    """Implement :data:`hasys.importing.keepalived.stop_script_detection.ScriptReader`. Devices and pipes are never
-    opened.
-    """
-    try:
-        if not Path(path).is_file():
-            return None
-        with Path(path).open("rb") as file:
-            data = file.read(MAX_INPUT_CHARS)
-    except (OSError, ValueError):
-        return None
-    return "" if b"\0" in data else data.decode("utf-8", "replace")
 
 
 def _report_untranslated(untranslated: Sequence[str]) -> None:
