@@ -50,6 +50,10 @@ SMOKE = {
         "tests/e2e/two_nodes/test_two_nodes_arbiter.py::test_only_last_active_starts_alone_after_cold_start",
         "tests/e2e/two_nodes/test_two_nodes_arbiter.py::test_simultaneous_boot_runs_group_on_last_active",
     ),
+    "adoption from Pacemaker and Patroni": (
+        "tests/e2e/adoption/test_pacemaker.py::test_database_is_adopted_and_handed_back_in_place",
+        "tests/e2e/adoption/test_patroni.py::test_servers_and_sessions_survive_an_adoption_and_its_reversal",
+    ),
     "quorum override": (
         "tests/e2e/failover/test_no_majority.py::test_returning_majority_adopts_override_without_stopping_group",
     ),
