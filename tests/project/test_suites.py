@@ -25,9 +25,9 @@ NON_SUITE_TARGETS = {
     "help", "setup", "demo", "page", "proto", "korean", "lock", "packages", "pictures", "clean", "test", "test-all",
     "bench", "bench-store", "bench-databases", "suites", "e2e", "screenshots",
 }  # fmt: skip
-SUBSET_TARGETS = {"adoption", 
+SUBSET_TARGETS = {
     "unit", "integration", "kernel", "etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql",
-    "two-nodes", "upgrade",
+    "two-nodes", "upgrade", "adoption",
 }  # fmt: skip
 """The targets that only select a subset of the tests that other targets run."""
 

@@ -156,7 +156,7 @@ def test_store_list_that_could_isolate_guard_is_refused(stores: list[object], re
         ),
         ({"kind": "cgroup", "path": "/a/../../etc", "resource": "x"}, "not a normalized absolute path"),
         ({"kind": "cgroup", "path": "a/b", "resource": "x"}, "not a normalized absolute path"),
-        ({"kind": "volume", "path": "/a", "resource": "x"}, "use address, cgroup, mount, fuse, shared or relay"),
+        ({"kind": "volume", "path": "/a", "resource": "x"}, "use address, cgroup, mount, fuse, stop, shared or relay"),
         (
             {"kind": "mount", "device": "sdb1", "path": "/a", "resource": "x"},
             "device: 'sdb1' is not a normalized absolute path",
