@@ -6,6 +6,7 @@ Standby of the other. The notify script records each call, and the track script 
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -136,9 +137,10 @@ class KeepalivedLab:
 
     def lost_packets(self, since: float) -> int:
         """Return the number of pings that were never answered."""
+        end = time.monotonic()  # A later ping may still be in flight when the record is read.
         for probe in self.probes:
             probe.wait_answer(10)
-        return sum(probe.outage(since).lost for probe in self.probes)
+        return sum(probe.outage(since, end).lost for probe in self.probes)
 
 
 @contextmanager
