@@ -88,7 +88,7 @@ def plan_replacement(config: NodeConfig, new: NewMember) -> ReplacementPlan:
                 node=new.member.name,
             )
         )
-    machine, lost = _read_log(config), config.member(new.member.name)
+    machine, lost = _read_log_after_rewrite(config), config.member(new.member.name)
     guard_status = _query_guard(config)
     if backup_restore.find_running_member([lost, new.member], config.name) or guard_status.get("peer_active"):
         raise Refused(
@@ -224,6 +224,16 @@ def _read_log(config: NodeConfig) -> ClusterStateMachine:
             )
         )
     return machine
+
+
+def _read_log_after_rewrite(config: NodeConfig) -> ClusterStateMachine:
+    """Call :func:`_read_log`, and allow for a starting store that rewrites its log for an interrupted replacement."""
+    deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
+    while Replacement.read(config) is not None and time.monotonic() < deadline:
+        with suppress(Refused):
+            return _read_log(config)
+        time.sleep(_POLL_SECONDS)
+    return _read_log(config)
 
 
 def _is_log_prepared(config: NodeConfig, request: Replacement) -> bool:

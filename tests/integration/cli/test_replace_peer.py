@@ -13,6 +13,7 @@ from click.testing import Result
 
 from hasys.config import Member, NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.model.errors import Refused
 from hasys.node import peer_replacement
 from hasys.util.certificate_validity import read_key_generation
 from tests.support.cli.fixtures import Run
@@ -133,6 +134,22 @@ def test_replacement_can_be_repeated_after_a_power_loss_at_each_step(
     assert 5 <= step < 9
     survivor.join(f"new{step}", output)
     survivor.cluster.wait_until_voter("n2")
+
+
+def test_repeated_replacement_waits_for_a_store_that_is_rewriting_its_log(
+    survivor: Survivor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    survivor.cluster.kill("old")
+    survivor.replace("first", "--yes", "--timeout", "1ms")
+    replay, errors = peer_replacement.replay_log, [Refused("the journal has been archived")]
+
+    def replay_after_rewrite(*arguments):
+        if errors:
+            raise errors.pop()
+        return replay(*arguments)
+
+    monkeypatch.setattr(peer_replacement, "replay_log", replay_after_rewrite)
+    assert "hasys join" in survivor.replace("second", "--yes", "--timeout", "1ms").stdout
 
 
 @pytest.mark.parametrize(
