@@ -23,7 +23,7 @@ from tests.support.lab.environment import VIP, VIP6
 from tests.support.lab.keepalived import CONFIG_PATH, GROUPS, KeepalivedLab, keepalived_lab
 from tests.support.messages import has_message
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 
 BOTH = ["n1", "n2"]
 

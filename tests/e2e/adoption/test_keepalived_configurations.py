@@ -11,7 +11,7 @@ from tests.support.lab.adoption import adopt
 from tests.support.lab.environment import VIP, VIP6
 from tests.support.lab.keepalived import KeepalivedLab, keepalived_lab
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(600)]
 
 SCRIPTS = """
 global_defs {{
