@@ -5,7 +5,7 @@ BIN    := $(VENV)/bin
 APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount util-linux nftables libnftables1 iproute2 \
 	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
 	pgbackrest pgbouncer bird2 frr \
-	bind9-dnsutils etcd-server etcd-client fence-agents resource-agents redis-server
+	bind9-dnsutils etcd-server etcd-client fence-agents resource-agents kmod redis-server
 PACEMAKER := pacemaker pacemaker-cli-utils pacemaker-resource-agents corosync crmsh dbus
 PATRONI := patroni python3-etcd vip-manager
 POSTGRESQL_VERSIONS := 13 14 15 16 17 18
