@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import threading
 from pathlib import Path
 from typing import cast
@@ -68,7 +67,7 @@ async def test_mount_point_that_cannot_be_created_is_reported_with_advice(tmp_pa
 
 async def test_mount_point_on_hanging_disk_does_not_block_start(monkeypatch: pytest.MonkeyPatch) -> None:
     unblock = threading.Event()
-    monkeypatch.setattr(os, "makedirs", lambda *_, **__: unblock.wait(60))
+    monkeypatch.setattr(Path, "mkdir", lambda *_, **__: unblock.wait(60))
     try:
         with pytest.raises(PermanentError, match=pattern("shared_disk.parent_timeout")):
             await BusyDiskDriver()._create_mount_point()
