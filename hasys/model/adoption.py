@@ -28,7 +28,7 @@ class AdoptionPhase(StrEnum):
     STARTING = "Starting"
     """hasys manages the service, and the other manager is started, paused."""
     DETACHING = "Detaching"
-    """hasys lets go of the resources without stopping them."""
+    """hasys releases the resources without stopping them."""
     RESUMING = "Resuming"
     """The other manager is told to manage the service again."""
     REVERTED = "Reverted"
@@ -49,7 +49,7 @@ class AdoptionPhase(StrEnum):
 
     @property
     def is_handed_back(self) -> bool:
-        """Whether hasys has let go of the groups or is doing so."""
+        """Whether hasys has released the groups or is doing so."""
         return self.index_in_order >= AdoptionPhase.DETACHING.index_in_order
 
 

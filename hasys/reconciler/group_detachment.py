@@ -1,4 +1,4 @@
-"""Let go of a group on this node without stopping it, so that another cluster manager can continue with it."""
+"""Release a group on this node without stopping it, so that another cluster manager can continue with it."""
 
 from __future__ import annotations
 

@@ -325,7 +325,7 @@ class GroupReconciler:
         return ""
 
     async def _detach(self, desired: DesiredState) -> float | None:
-        """Let go of the group and leave it running."""
+        """Release the group and leave it running."""
         if self.handover_outcomes.get(AdoptionPhase.DETACHING) == "":
             return None
         self._is_running = False

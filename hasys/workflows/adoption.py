@@ -87,7 +87,7 @@ def _describe_phase(phase: AdoptionPhase, product: str) -> str:
         AdoptionPhase.TAKING_OVER: msg("adoption.phase_taking_over", "taking over the running resources"),
         AdoptionPhase.STOPPING: msg("adoption.phase_stopping", "stopping {product}", product=product),
         AdoptionPhase.STARTING: msg("adoption.phase_starting", "starting {product}, paused", product=product),
-        AdoptionPhase.DETACHING: msg("adoption.phase_detaching", "letting go of the running resources"),
+        AdoptionPhase.DETACHING: msg("adoption.phase_detaching", "releasing the running resources"),
         AdoptionPhase.RESUMING: msg("adoption.phase_resuming", "resuming {product}", product=product),
     }[phase]
 

@@ -14,7 +14,7 @@ from tests.support.lab.instrumented import Cluster
 ROUNDS = int(os.environ.get("HASYS_TIMES", "20"))
 MAX_MISSED_SECONDS = 0.1
 TIMEOUT_SECONDS = 240.0
-PHASE_LINES = ("pausing ", "taking over ", "stopping "), ("starting ", "letting go ", "resuming ")
+PHASE_LINES = ("pausing ", "taking over ", "stopping "), ("starting ", "releasing ", "resuming ")
 """How the command announces each phase of an adoption, and of a reversal."""
 
 

@@ -265,7 +265,7 @@ class PatroniLab:
         return self.query(self.primary(), sql).split()
 
     def wait_managed_by_patroni(self) -> None:
-        """Wait until Patroni could fail over, and assert that hasys has let go."""
+        """Wait until Patroni could fail over, and assert that hasys has released the servers."""
 
         def is_ready() -> bool:
             view = self.patroni_view()

@@ -1,4 +1,4 @@
-"""Test that the guard takes a live address under its filter, and lets go of it, without ever blocking it."""
+"""Test that the guard takes a live address under its filter, and releases it, without ever blocking it."""
 
 from __future__ import annotations
 
