@@ -250,7 +250,9 @@ async def test_stops_after_a_fence_run_in_reverse_order_until_they_succeed(node:
 
 async def test_forced_stop_still_runs_the_stop_action_of_an_unknown_agent(node: OcfHarness) -> None:
     driver = node.driver()
-    async with running(driver), node.stopping_requested():
+    async with running(driver):
+        pass  # A driver that still ran would restart the resource if its first monitor action followed the stop.
+    async with node.stopping_requested():
         await driver.stop(force=True)
     assert node.calls() == ["start", "stop"]
 
