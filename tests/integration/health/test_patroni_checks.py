@@ -21,6 +21,7 @@ from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from tests.proofs import proves
 from tests.support.health.fakes import FakeGuard, http_request
 from tests.support.ports import free_port
+from tests.support.waiting import LIMIT_SECONDS
 
 pytestmark = [pytest.mark.anyio, proves("J10")]
 
@@ -78,6 +79,7 @@ async def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     monkeypatch.setattr(Session, "query", query)
     monkeypatch.setattr(CheckResponder, "_find_ready_postmaster", lambda self: (rig.postmaster, 0))
     monkeypatch.setattr(permits, "GUARD_CACHE_SECONDS", 0.0)
+    monkeypatch.setattr(permits, "GUARD_TIMEOUT_SECONDS", LIMIT_SECONDS)
     monkeypatch.setattr(patroni_checks, "POLL_SECONDS", 0.01)
     server = await asyncio.start_unix_server(rig.guard.serve, settings.guard_socket)
     yield rig
