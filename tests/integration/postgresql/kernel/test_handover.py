@@ -58,13 +58,15 @@ async def test_servers_are_handed_back_and_adopted_again_with_synchronous_commit
             await primary.start_primary()
             await standby.start_standby()
             await env.wait_until(lambda: env.store.record.line == timeline and primary.state is ReplicaState.PRIMARY)
+            await env.wait_until(lambda: standby.state is ReplicaState.FOLLOWING)
             await announce(env, MANAGED)
             await env.wait_for_sync_standby(primary, standby)
             await env.wait_until(lambda: not (primary.data / "pg_replslot/pg2").exists())
             await client.execute("insert into r values (1)")
 
         assert [server.find_postmasters(node.data) for node in env.nodes] == postmasters
-        await env.wait_until(standby.replica.context.settings.persistent_file.exists)
+        await env.wait_until(lambda: standby.state is ReplicaState.IN_SYNC)  # A shared standby never reports this.
+        assert standby.replica.context.settings.persistent_file.exists()
         await primary.power_off()
         await env.promote(standby)
         assert await standby.rows() == [1]
