@@ -53,8 +53,9 @@ async def test_quorum_failover_fetches_the_commits_that_only_the_other_standby_h
     behind.send_signal(signal.SIGSTOP)
     for row in range(3):
         await primary.query("insert into r values ($1)", row)
-    await primary.query("select pg_switch_wal()")  # The WAL then ends at the boundary of a segment.
-    await env.wait_until(lambda: ahead.replica.status.position % 2**20 == 0)
+    # The WAL then ends at the boundary of a segment, unless the background writer adds its periodic record.
+    segment = await primary.query_value("select (pg_switch_wal() - '0/0')::bigint - 1") // 2**20
+    await env.wait_until(lambda: ahead.replica.status.position // 2**20 > segment)
     await primary.power_off()
     await behind.power_off()  # This discards the WAL in its socket.
     await ahead.power_off()  # A standby that has restarted knows its position only from its files.
