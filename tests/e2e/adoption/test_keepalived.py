@@ -60,6 +60,7 @@ def assert_keepalived_fails_over(lab: KeepalivedLab) -> None:
 @proves("J10")
 def test_addresses_are_adopted_and_handed_back_after_a_switchover(lab: KeepalivedLab) -> None:
     cluster, since, first = lab.cluster, time.monotonic(), lab.holders[VIP]
+    until(lambda: lab.notifications(first)[-1:] == ["MASTER"], 30, "the notify script, which follows the address")
     notified = lab.notifications(first)
     output = adopt(cluster, other(first), "keepalived")
     assert "s3cret" not in output
