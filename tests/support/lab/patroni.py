@@ -40,7 +40,7 @@ listen database
     bind 127.0.0.1:5000
     option httpchk
     http-check expect status 200
-    default-server inter 3s fall 3 rise 2 on-marked-down shutdown-sessions
+    default-server inter 3s fall {fall} rise 2 on-marked-down shutdown-sessions
 """
 """The settings of the haproxy.cfg that comes with Patroni."""
 _REMOVE_UNUSED = """
@@ -73,6 +73,8 @@ class Setup:
     has_vip_manager: bool = False
     allows_logical_slots: bool = False
     ttl: int = 8
+    haproxy_fall: int = 3
+    """The number of failed checks, 3 s apart, after which HAProxy closes the sessions of a server."""
 
 
 class Writer:
@@ -200,7 +202,7 @@ class PatroniLab:
             f"    server {n} {m.address()}:5432 maxconn 100 check port 8008{tls}\n" for n, m in self.machines.items()
         )
         file = self.lab.record.data / "haproxy.cfg"
-        file.write_text(_HAPROXY + "".join(servers))
+        file.write_text(_HAPROXY.format(fall=self.setup.haproxy_fall) + "".join(servers))
         self.lab.client.spawn("haproxy", "-f", str(file))
 
     # ------------------------------------------------------------ observation
