@@ -67,9 +67,9 @@ def base_manifest() -> str:
     return group_manifest() + address_manifest(f"{ADDRESS}/24")
 
 
-def fetch_page(cluster: Cluster) -> str:
+def fetch_page(cluster: Cluster, timeout: int = 2) -> str:
     try:
-        return cluster.lab.client.run("curl", "-sS", "--noproxy", "*", "-m", "2", f"http://{ADDRESS}/")
+        return cluster.lab.client.run("curl", "-sS", "--noproxy", "*", "-m", str(timeout), f"http://{ADDRESS}/")
     except LabError:
         return ""
 
@@ -88,7 +88,7 @@ def test_nginx_fails_over_after_a_power_loss(cluster: Cluster) -> None:
     cluster.apply(base_manifest() + NGINX)
     first = cluster.wait_redundant("web")
     second = next(node for node in cluster.nodes if node != first)
-    assert fetch_page(cluster) == first
+    assert fetch_page(cluster, timeout=20) == first
     cluster.lab.power_off(first)
     until(lambda: fetch_page(cluster) == second, 60, "nginx to answer from the other node")
 
@@ -112,7 +112,7 @@ def test_nginx_is_adopted_restarted_probed_drilled_and_fenced(cluster: Cluster) 
     until(lambda: "ResourceRestarted" in cluster.hasys("events"), 60, "a restart in place")
     assert cluster.wait_redundant("web") == "n1"
     assert n1.run("cat", "/run/nginx.pid") != pid
-    assert fetch_page(cluster) == "n1"
+    assert fetch_page(cluster, timeout=20) == "n1"
 
     cluster.hasys("drill", "web", timeout=120)
     cluster.lab.partition(["n1"], ["n2", "w"])

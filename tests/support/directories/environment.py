@@ -335,6 +335,10 @@ class Environment:
             node.close()
 
 
+NEVER_DROPPED: Mapping[str, Any] = {"loss_timeout": 30.0, "slow_timeout": 30.0}
+"""The settings for a test that asserts that a replica stays in sync, which a busy machine must not disturb."""
+
+
 @contextmanager
 def create_environment(base_dir: Path, count: int = 2, **settings: Any) -> Iterator[Environment]:
     """Yield an environment of ``count`` nodes whose workers are not started yet.

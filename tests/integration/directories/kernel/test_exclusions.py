@@ -18,6 +18,7 @@ from hasys.directories import control_protocol
 from hasys.directories.fs.rename_requests import MAX_INCLUDED_BYTES
 from hasys.model.message_codes import SAME
 from tests.support.directories.environment import (
+    NEVER_DROPPED,
     Environment,
     Node,
     create_environment,
@@ -103,7 +104,8 @@ def test_open_file_is_renamed_across_the_boundary_in_both_directions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fast_path: str, exported: bool
 ) -> None:
     monkeypatch.setenv("HASYS_FASTPATH", fast_path)
-    with create_environment(tmp_path, directories={"data": {"exclude": EXCLUDE, "exported": exported}}) as env:
+    directories = {"data": {"exclude": EXCLUDE, "exported": exported}}
+    with create_environment(tmp_path, directories=directories, **NEVER_DROPPED) as env:
         n1, n2 = env.nodes
         write(n2, {"state.tmp": b"n2"})
         env.start()

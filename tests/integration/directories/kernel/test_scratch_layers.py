@@ -11,14 +11,14 @@ import pytest
 
 from hasys.directories import control_protocol
 from hasys.directories.storage import standby_read_only_mount
-from tests.support.directories.environment import create_environment, wait_until
+from tests.support.directories.environment import NEVER_DROPPED, create_environment, wait_until
 from tests.support.directories.package_upgrade import begin_upgrade, end_upgrade
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
 
 def test_changes_in_a_layer_never_reach_the_replica(tmp_path: Path) -> None:
-    with create_environment(tmp_path, directories={"data": {}, "a,b:c": {"hidden": True}}) as env:
+    with create_environment(tmp_path, directories={"data": {}, "a,b:c": {"hidden": True}}, **NEVER_DROPPED) as env:
         n1, n2 = env.nodes
         env.start()
         env.wait_in_sync(n1, n2)

@@ -16,7 +16,7 @@ from hasys.directories import control_protocol
 from hasys.directories.storage import standby_read_only_mount
 from hasys.model import compat
 from hasys.model.errors import Refused
-from tests.support.directories.environment import create_environment, snapshot_tree, wait_until
+from tests.support.directories.environment import NEVER_DROPPED, create_environment, snapshot_tree, wait_until
 from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -43,7 +43,7 @@ def test_directories_form_one_replica_and_a_standby_shows_or_hides_each(tmp_path
 
 
 def test_standby_hides_and_shows_its_files_without_a_move_or_a_resync(tmp_path: Path) -> None:
-    with create_environment(tmp_path) as env:
+    with create_environment(tmp_path, **NEVER_DROPPED) as env:
         n1, n2 = env.nodes
         env.start()
         env.wait_in_sync(n1, n2)
