@@ -17,7 +17,7 @@ from hasys.importing.pacemaker.fencing import is_fence_device, write_fencing
 from hasys.importing.pacemaker.groups import write_groups
 from hasys.importing.pacemaker.leftovers import report_leftovers
 from hasys.importing.pacemaker.location import LocationEvaluator, Sensor, is_sensor, read_sensor
-from hasys.importing.pacemaker.members import Member, build_member, check_is_active
+from hasys.importing.pacemaker.members import Member, build_member, check_is_active, find_confined_clones
 from hasys.importing.pacemaker.model import Configuration, Resource
 from hasys.importing.pacemaker.nodes import resolve_nodes
 from hasys.importing.pacemaker.plan import plan_groups
@@ -128,6 +128,7 @@ def _build_members(
 ) -> dict[Resource, Member]:  # fmt: skip
     members: dict[Resource, Member] = {}
     claims: dict[str, list[Member]] = {}
+    confined = find_confined_clones(config)
     for primitive in config.primitives():
         if is_sensor(primitive) or is_fence_device(primitive):
             continue
@@ -141,7 +142,7 @@ def _build_members(
                     "pacemaker_import.included_inactive", "is stopped or unmanaged in Pacemaker, but hasys starts it"
                 )
                 result.record_behavior_difference(text, primitive.line)
-            member = build_member(config, primitive, locations, result)
+            member = build_member(config, primitive, locations, result, is_confined=primitive.clone in confined)
             _claim(member, claims)
             members[primitive] = member
         except Unsupported as error:

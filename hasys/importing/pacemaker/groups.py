@@ -83,6 +83,12 @@ class _GroupWriter:
             for part in parts:
                 result.resources[part.primitive.id] = Target(self._name, names[member], translation.kind)
                 result.merge(part.report)
+            if spec.get("promotable") and len(result.nodes) == 2:
+                text = msg(
+                    "pacemaker_import.promotable_witness",
+                    "a promotable resource needs three voting members, so a two-node policy cannot replace the witness",
+                )
+                self._note(text, member.primitive.line)
         for name, spec in monitors.items():
             result.add_object("Monitor", name, copy.deepcopy(spec), self._name)
         if len({member.primitive.lineage()[-1] for member in members}) > 1:
@@ -133,8 +139,9 @@ class _GroupWriter:
             self._note(
                 msg(
                     "pacemaker_import.replicated_volume",
-                    "DRBD and its file system become a ReplicatedVolume with its own timeouts; bring DRBD up at boot "
-                    "('systemctl enable drbd'), and remove the crm-fence-peer handlers from its configuration",
+                    "DRBD and its file system become a ReplicatedVolume with its own checks and timeouts; bring DRBD "
+                    "up at boot ('systemctl enable drbd'), and remove the crm-fence-peer handlers from its "
+                    "configuration",
                 ),
                 drbd.primitive.line,
             )

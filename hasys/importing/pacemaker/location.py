@@ -6,6 +6,7 @@ import ipaddress
 import operator
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -32,6 +33,8 @@ _COMPARISONS: dict[str, Callable[[Any, Any], bool]] = {
 _SENSOR_PARAMETERS = ("name", "multiplier", "dampen", "host_list", "interface", "device", "write_dir")
 _PING_ANY = 'for host; do ping -c 2 -W 1 -i 0.3 "$host" && exit 0; done; exit 1'
 _PING_ALL = 'for host; do ping -c 2 -W 1 -i 0.3 "$host" || exit 1; done'
+_PING_SOME = 'n={count}; for host; do ping -c 2 -W 1 -i 0.3 "$host" && n=$((n - 1)); [ $n = 0 ] && exit 0; done; exit 1'
+_PING_ATTRIBUTE = "pingd"
 
 
 @dataclass(eq=False)
@@ -42,10 +45,8 @@ class Sensor:
     attribute: str
     values: list[str]
     """The values of the attribute, from the worst to the best."""
-    any_check: dict[str, Any]
-    """The spec of a monitor that passes for every value but the worst."""
-    all_check: dict[str, Any]
-    """The spec of a monitor that passes only for the best value."""
+    checks: list[dict[str, Any]]
+    """For each value but the worst, the spec of a monitor that passes for that value and the better ones."""
 
 
 @dataclass
@@ -74,30 +75,32 @@ def read_sensor(primitive: Resource, report: PacemakerImport) -> Sensor:
     if primitive.type == "diskd":
         target = {"device": parameters["device"]} if "device" in parameters else {"path": parameters.get("write_dir")}
         check = {"volume": target, **timing}
-        sensor = Sensor(primitive, parameters.get("name", "diskd"), ["ERROR", "normal"], check, check)
+        sensor = Sensor(primitive, parameters.get("name", "diskd"), ["ERROR", "normal"], [check])
     elif primitive.type == "ethmonitor":
         interface = parameters.get("interface", "")
         check = {"network": {"interfaces": [interface]}, **timing}
         attribute = parameters.get("name", f"ethmonitor-{interface}")
-        sensor = Sensor(primitive, attribute, ["0", str(multiplier)], check, check)
+        sensor = Sensor(primitive, attribute, ["0", str(multiplier)], [check])
     else:
         hosts = parameters.get("host_list", "").split()[:65]
         values = [str(count * multiplier) for count in range(len(hosts) + 1)]
-        checks = [_ping_check(hosts, need) | timing for need in ("Any", "All")]
-        sensor = Sensor(primitive, parameters.get("name", "pingd"), values, *checks)
-    check_spec("Monitor", sensor.all_check)
+        checks = [_ping_check(hosts, count) | timing for count in range(1, max(1, len(hosts)) + 1)]
+        sensor = Sensor(primitive, parameters.get("name", _PING_ATTRIBUTE), values, checks)
+    check_spec("Monitor", sensor.checks[-1])
     for name, setting in parameters_of(primitive).items():
         if name not in _SENSOR_PARAMETERS:
             report.omit(setting.line, f"{primitive.id} {name}", no_equivalent())
     return sensor
 
 
-def _ping_check(hosts: list[str], need: str) -> dict[str, Any]:
-    try:
-        return {"ping": {"addresses": [str(ipaddress.ip_address(host)) for host in hosts], "need": need}}
-    except ValueError:  # The built-in check does not resolve names.
-        command = ["sh", "-c", _PING_ANY if need == "Any" else _PING_ALL, "ping", *hosts]
-        return {"script": {"command": command}, "timeout": f"{3 * len(hosts) + 2}s"}
+def _ping_check(hosts: list[str], count: int) -> dict[str, Any]:
+    """Return the check that passes if at least ``count`` of the hosts answer."""
+    script = _PING_SOME.format(count=count)
+    if count in (1, len(hosts)):
+        need, script = ("Any", _PING_ANY) if count == 1 else ("All", _PING_ALL)
+        with suppress(ValueError):  # The built-in check does not resolve names.
+            return {"ping": {"addresses": [str(ipaddress.ip_address(host)) for host in hosts], "need": need}}
+    return {"script": {"command": ["sh", "-c", script, "ping", *hosts]}, "timeout": f"{3 * len(hosts) + 2}s"}
 
 
 class LocationEvaluator:
@@ -203,10 +206,15 @@ class LocationEvaluator:
                 placement.monitors.append((sensor, monitor))
             if monitor or not varying:
                 return {node: table[-1] for node, table in tables.items() if table[-1] is not None}
-        if (parse_score(rule.get("score")) or 0) < 0 and not location.id.startswith("cli-"):
+        is_ban, reason = (parse_score(rule.get("score")) or 0) < 0, no_equivalent()
+        if sensor is None and names == {_PING_ATTRIBUTE}:  # Heartbeat ran the daemon pingd outside the CIB.
+            reason = msg(
+                "pacemaker_import.ping_unknown",
+                "no resource sets the attribute pingd, so its hosts are unknown; add a ping Monitor to the group",
+            )
+        elif is_ban and not location.id.startswith("cli-"):
             raise Unsupported(unsupported_constraint(location.id, rule.line))
-        is_ban = (parse_score(rule.get("score")) or 0) < 0
-        report.omit(rule.line, location.id, no_equivalent(), Severity.CONSTRAINT if is_ban else Severity.SETTING)
+        report.omit(rule.line, location.id, reason, Severity.CONSTRAINT if is_ban else Severity.SETTING)
         return {}
 
 
@@ -222,10 +230,10 @@ def _monitor_for(sensor: Sensor, scores: tuple[int, ...]) -> dict[str, Any] | No
         return None
     failing = sum(score < 0 for score in scores)
     if failing == 0:
-        return (sensor.any_check if scores[1] == scores[-1] else sensor.all_check) | {"on": "All", "action": "Prefer"}
-    if failing in (1, len(scores) - 1) and failing < len(scores):
+        return sensor.checks[scores.index(scores[-1]) - 1] | {"on": "All", "action": "Prefer"}
+    if failing < len(scores):
         action = "Failover" if scores[0] == -INFINITY else "Prefer"
-        return (sensor.any_check if failing == 1 else sensor.all_check) | {"on": "All", "action": action}
+        return sensor.checks[failing - 1] | {"on": "All", "action": action}
     return None
 
 

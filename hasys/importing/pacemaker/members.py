@@ -5,12 +5,20 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
-from hasys.importing.pacemaker.location import LocationEvaluator, Placement
+from hasys.importing.pacemaker.location import LocationEvaluator, Placement, is_sensor
 from hasys.importing.pacemaker.model import Configuration, Node, Resource
 from hasys.importing.pacemaker.report import PacemakerImport, Severity, Unsupported
 from hasys.importing.pacemaker.resources import Translation, is_address, translate_primitive
 from hasys.importing.pacemaker.status import ClusterStatus
-from hasys.importing.pacemaker.values import STOPPED, UNPROMOTED, parse_boolean, parse_role, parse_score
+from hasys.importing.pacemaker.values import (
+    INFINITY,
+    PROMOTED,
+    STOPPED,
+    UNPROMOTED,
+    parse_boolean,
+    parse_role,
+    parse_score,
+)
 from hasys.model.coded_messages import msg
 
 _NEED_PACEMAKER = frozenset(
@@ -67,12 +75,40 @@ def check_is_active(config: Configuration, primitive: Resource) -> None:
         raise Unsupported(reason, Severity.RESOURCE if is_running else Severity.STOPPED)
 
 
+def find_confined_clones(config: Configuration) -> set[Resource]:
+    """Return the anonymous clones that a mandatory colocation confines to the node of a resource that runs once."""
+
+    def runs_once(resource: Resource, role: str) -> bool:
+        if resource.clone:
+            return role == PROMOTED and config.is_promotable(resource.clone)
+        return role != STOPPED and any(
+            not is_sensor(leaf) and leaf.agent_class != "stonith" for leaf in resource.leaves()
+        )
+
+    return {
+        item.dependent
+        for item in config.relations
+        if not item.is_order
+        and item.score == INFINITY
+        and item.dependent.tag == "clone"
+        and item.dependent_state != STOPPED
+        and not config.is_promotable(item.dependent)
+        and not _is_unique(config, item.dependent)
+        and runs_once(item.primary, item.primary_state)
+    }
+
+
 def build_member(
-    config: Configuration, primitive: Resource, locations: LocationEvaluator, result: PacemakerImport
-) -> Member:
-    """Return the member for a primitive, or raise ``Unsupported``."""
+    config: Configuration, primitive: Resource, locations: LocationEvaluator, result: PacemakerImport,
+    *, is_confined: bool,
+) -> Member:  # fmt: skip
+    """Return the member for a primitive, or raise ``Unsupported``. See :func:`find_confined_clones`."""
     _check_agent(config, primitive)
     mode, report = _mode_of(config, primitive), PacemakerImport()
+    if is_confined and mode is Mode.CLONED:
+        mode = Mode.SINGLE
+        text = msg("pacemaker_import.confined_clone", "a colocation limits the clone to one node, so it is not a farm")
+        report.record_behavior_difference(text, primitive.lineage()[-1].line)
     translation = translate_primitive(
         config, primitive, is_promotable=mode is Mode.PROMOTABLE, in_farm=mode is Mode.CLONED
     )
@@ -119,7 +155,7 @@ def _mode_of(config: Configuration, primitive: Resource) -> Mode:
     clone = primitive.clone
     if clone is None:
         return Mode.SINGLE
-    if not (parse_boolean(config.meta_value(clone, "promotable"), False) or clone.tag == "master"):
+    if not config.is_promotable(clone):
         return Mode.SINGLE if _number(config, clone, "clone-max", default=2) == 1 else Mode.CLONED
     promoted = _number(config, clone, "promoted-max", "master-max", default=1)
     config.meta(clone, "promoted-node-max", "master-node-max", "notify")
@@ -131,9 +167,11 @@ def _mode_of(config: Configuration, primitive: Resource) -> Mode:
                 count=promoted,
             )
         )
-    if len(clone.leaves()) > 1:
-        raise Unsupported(msg("pacemaker_import.promotable_group", "hasys cannot promote a cloned group"))
     return Mode.PROMOTABLE
+
+
+def _is_unique(config: Configuration, clone: Resource) -> bool:
+    return parse_boolean(config.meta_value(clone, "globally-unique"), False)
 
 
 def _check_shared_storage(primitive: Resource) -> None:
@@ -163,10 +201,15 @@ def _check_instances(
     node_count = len(placement.scores)
     count = _number(config, clone, "clone-max", default=node_count)
     per_node = _number(config, clone, "clone-node-max", default=1)
-    is_unique = parse_boolean(config.meta_value(clone, "globally-unique"), False)
+    is_unique = _is_unique(config, clone)
     if any(is_address(leaf) for leaf in clone.leaves()):
         return  # Its instances are the shares of the clients, which a farm distributes by itself.
-    if is_unique:
+    if is_unique and per_node == 1 and config.is_promotable(clone):
+        reason = msg(
+            "pacemaker_import.unique_promotable", "the instances get no numbers; check that the agent does not use them"
+        )
+        report.omit(clone.line, f"{clone.id} globally-unique", reason, Severity.CONSTRAINT)
+    elif is_unique:
         raise Unsupported(msg("pacemaker_import.unique_clone", "hasys has no globally unique clones"))
     active = [node.name for node in config.nodes if not _is_standby(node)]
     for candidates in (

@@ -153,3 +153,6 @@ class Configuration:
 
     def meta_value(self, resource: Resource, *names: str, default: str = "") -> str:
         return setting.value if (setting := self.meta(resource, *names)) else default
+
+    def is_promotable(self, clone: Resource) -> bool:
+        return parse_boolean(self.meta_value(clone, "promotable"), False) or clone.tag == "master"

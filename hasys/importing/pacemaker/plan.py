@@ -94,9 +94,10 @@ def plan_groups(
 def _links(config: Configuration, known: set[Resource], result: PacemakerImport) -> Iterator[Link]:
     """Yield the relations between the known primitives, beginning with those that their groups imply."""
     for group in (item for item in config.resources.values() if item.tag == "group"):
+        role = PROMOTED if group.clone and config.is_promotable(group.clone) else ""
         implied = [
             Relation(group.id, group.line, is_order, group, group, dependent_state=state, primary_state=state)
-            for is_order, state, name in ((True, "start", "ordered"), (False, "", "collocated"))
+            for is_order, state, name in ((True, "start", "ordered"), (False, role, "collocated"))
             if parse_boolean(group.meta.value(name), True) or (group.clone and not is_order)
         ]
         for primary, dependent in itertools.pairwise(leaf for leaf in group.leaves() if leaf in known):

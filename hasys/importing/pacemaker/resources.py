@@ -197,6 +197,11 @@ class _Translator:
             )
             return None
         address, _, embedded = self._parameter("ip", "ipv6addr").partition("/")
+        if (nic := self._parameters.get("nic")) and ":" in nic.value:
+            reason = msg(
+                "pacemaker_import.address_label", "the address is added without the label {label}", label=nic.value
+            )
+            self._omit(nic.line, "nic", reason)
         interface = self._parameter("nic").partition(":")[0]
         prefix = self._parameter("cidr_netmask", "netmask") or embedded
         host_prefix, usual_prefix = ("128", "64") if ":" in address else ("32", "24")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -73,7 +75,7 @@ def test_optional_order_never_blocks_another_group() -> None:
         ("location l b rule -inf: date gt 2030-01-01", {"b"}),
         ("location l b rule -inf: not_defined readable or readable eq 0", {"b"}),
         ("colocation x inf: b missing", {"b", "missing"}),
-        ("clone c b\ncolocation x inf: c a", {"b"}),
+        ("ms m b\ncolocation x inf: m a", {"b"}),
         ("colocation x maybe: b a", {"a", "b"}),
     ],
 )
@@ -166,8 +168,45 @@ def test_ping_rule_becomes_a_monitor(rule: str, need: str, action: str) -> None:
     assert specs(result)["Group/a"].get("failover", {}).get("gates") == (["p"] if action == "Failover" else None)
 
 
-def test_ping_threshold_between_one_and_all_hosts_is_refused() -> None:
-    assert omitted(crm(f"{PING}location l a rule -inf: pingd lt 200", "a z")) == {"a": "unsupported_constraint"}
+@pytest.mark.parametrize(("answering", "status"), [("", 1), ("2", 1), ("1|3", 0), ("1|2|3", 0)])
+def test_ping_threshold_between_one_and_all_hosts_counts_the_answers(
+    tmp_path: Path, answering: str, status: int
+) -> None:
+    result = crm(f"{PING}location l a rule -inf: pingd lt 200", "a")
+    monitor = specs(result)["Monitor/p"]
+    assert (monitor["action"], omitted(result)) == ("Failover", {})
+    (tmp_path / "ping").write_text(f'#!/bin/sh\ncase "${{7##*.}}" in {answering or 0}) exit 0;; esac; exit 1\n')
+    (tmp_path / "ping").chmod(0o755)
+    command = ["/bin/sh", *monitor["script"]["command"][1:]]
+    assert subprocess.run(command, env={"PATH": str(tmp_path)}, check=False).returncode == status
+
+
+def test_rule_about_a_ping_daemon_outside_the_configuration_is_reported_as_lost() -> None:
+    result = crm("location l a rule -inf: not_defined pingd", "a")
+    assert (groups(result), omitted(result)) == ({"a": {"a"}}, {"l": "ping_unknown"})
+    with_ban = crm("location l a rule -inf: not_defined pingd or #uname eq n3", "a z")
+    assert omitted(with_ban) == {"a": "unsupported_constraint"}
+
+
+@pytest.mark.parametrize(("text", "primary"), [("colocation x inf: c b", "b"), ("colocation x inf: c m:Master", "db")])
+def test_clone_that_is_colocated_with_a_single_instance_runs_once(text: str, primary: str) -> None:
+    result = crm(f"{PROMOTABLE}clone c a\n{text}", "a b")
+    assert {"a", primary} in groups(result).values()
+    assert "mode" not in specs(result)[f"Group/{result.resources['a'].group}"]
+    assert "confined_clone" in codes(result.notes)
+
+
+@pytest.mark.parametrize("text", ["colocation x inf: c m", "colocation x 100: c b", "order x inf: b c"])
+def test_clone_stays_a_farm_under_other_constraints(text: str) -> None:
+    assert specs(crm(f"{PROMOTABLE}clone c a\n{text}", "a b"))["Group/c"]["mode"] == "Farm"
+
+
+def test_members_of_a_promotable_group_are_promoted_together_and_in_order() -> None:
+    result = crm("group g a b\nms m g\ncolocation x inf: z m:Master", "a b z")
+    assert groups(result) == {"m": {"a", "b", "z"}}
+    first, second = (specs(result)[f"OcfResource/{name}"] for name in "ab")
+    assert (first["promotable"], second["promotable"], second["after"]) == (True, True, ["a"])
+    assert omitted(result) == {"g": "order_of_instances"}
 
 
 def test_rule_about_two_sensors_becomes_two_monitors() -> None:

@@ -253,3 +253,21 @@ def test_parameter_that_the_installed_agent_never_reads_is_reported(
     assert specs(result)["OcfResource/a"]["parameters"] == {"log": "1", "hidden": "2"}
     assert specs(result)["OcfResource/b"]["parameters"] == {"logfile": "3"}
     assert omitted(result, Severity.SETTING) == {"a logfile": "unread_parameter"}
+
+
+def test_unique_promotable_clone_needs_one_instance_per_node() -> None:
+    text = "ms m a meta globally-unique=true"
+    assert omitted(crm(text, "a")) == {"m globally-unique": "unique_promotable"}
+    assert omitted(crm(f"{text} clone-node-max=2", "a z")) == {"a": "unique_clone"}
+
+
+def test_label_in_the_interface_of_an_address_is_reported() -> None:
+    result = crm("primitive a IPaddr2 params ip=192.0.2.9 cidr_netmask=24 nic=eth1:web")
+    assert specs(result)["VirtualIP/a"]["interface"] == "eth1"
+    assert omitted(result, Severity.SETTING) == {"a nic": "address_label"}
+
+
+def test_promotable_resource_on_two_nodes_is_said_to_need_a_witness() -> None:
+    text = "primitive a redis\nms m a"
+    assert "promotable_witness" in codes(pacemaker.translate(text, ["n1", "n2"]).notes)
+    assert "promotable_witness" not in codes(crm(text).notes)
