@@ -38,6 +38,8 @@ class ImportResult:
 
     objects: list[dict[str, Any]] = field(default_factory=list)
     skipped: list[str] = field(default_factory=list)
+    lacks_address: bool = False
+    """Whether the file has a virtual address that is not translated."""
     _notes: dict[str, set[int]] = field(default_factory=dict)
     """The numbers of the lines that each note about a difference in behavior refers to."""
     _last_suffixes: dict[tuple[str, str], int] = field(default_factory=dict)

@@ -97,6 +97,15 @@ def keepalived_(file: str, nodes: Sequence[str]) -> None:
                 name=name,
             )
         )
+    if not keepalived.has_service(result):
+        _report_untranslated(result.skipped)
+        raise Refused(
+            msg(
+                "cli_import.no_keepalived_address",
+                "{name} has no virtual address that can be imported; correct its virtual_ipaddress blocks",
+                name=name,
+            )
+        )
     _print_manifest(result, name)
 
 

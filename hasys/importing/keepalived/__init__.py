@@ -15,7 +15,7 @@ from hasys.importing.keepalived.virtual_servers import VirtualServerTranslator
 from hasys.importing.result import ImportResult
 from hasys.model.coded_messages import msg
 
-__all__ = ["translate"]
+__all__ = ["has_service", "translate"]
 
 MAX_QUOTED_CHARS = 160
 """How much of an untranslated line is quoted in the report."""
@@ -93,6 +93,12 @@ def translate(
     ]
     result.skipped = [text for _, text in sorted(skipped, key=lambda item: item[0])]
     return result
+
+
+def has_service(result: ImportResult) -> bool:
+    """Return whether the result has an address, or else the commands of a file that has no address to lose."""
+    kinds = {item["kind"] for item in result.objects}
+    return "VirtualIP" in kinds or ("Command" in kinds and not result.lacks_address)
 
 
 def _host_specific_skip_reason(host: str, names: Sequence[str]) -> str:

@@ -44,6 +44,7 @@ class AddressTranslator:
         interface = interface_for(entry)
         error = next(filter(None, map(interface_name_error, _interface_names(interface))), "")
         if address is None or error:
+            self._result.lacks_address |= entry.name.partition("/")[0] not in self._line_by_address
             if error:
                 self._settings.mark_untranslated(
                     entry, msg("keepalived.unknown_interface", "cannot determine the interface: {error}", error=error)

@@ -14,7 +14,7 @@ from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.priorities import PriorityTranslator
 from hasys.importing.keepalived.setting_tracker import SettingTracker, find_instance_on_peer
 from hasys.importing.keepalived.stop_script_detection import ScriptReader
-from hasys.importing.keepalived.track_rules import TrackTranslator, clamped_duration
+from hasys.importing.keepalived.track_rules import TrackTranslator
 from hasys.importing.keepalived.virtual_macs import VirtualMacTranslator
 from hasys.importing.result import ImportResult, to_dns_label
 from hasys.model.coded_messages import msg
@@ -118,7 +118,7 @@ class GroupTranslator:
         self.script_user = settings.consume_value(defaults, "script_user")
         self._notify_scripts = NotifyTranslator(result, settings, self.script_user)
         self.default_interface = settings.consume_value(defaults, "default_interface") or _DEFAULT_INTERFACE
-        self._garp_refresh = clamped_duration(settings.consume_value(defaults, "vrrp_garp_master_refresh"), 1)
+        self._garp_refresh = settings.consume_duration(defaults, "vrrp_garp_master_refresh", minimum=1)
 
     def add_group(self, unit: FailoverUnit, first_instances: Sequence[ConfigEntry]) -> None:
         """Add the group and its resources. ``first_instances`` holds the first instance of each unit in the file."""
@@ -152,11 +152,20 @@ class GroupTranslator:
                 unit.sync_group, group, (notify_names or after)[-_MAX_AFTER_ENTRIES:], priority
             )
             track_rules.add_monitors(unit.sync_group, own_interfaces)
+        for instance in unit.instances if not any(untracked) else ():
+            setting = self._settings.consume_last(instance, "interface")
+            name = self._settings.consume_value(instance, "interface")
+            if setting and name and name not in own_interfaces and not track_rules.is_monitored(name):
+                text = msg(
+                    "keepalived.primary_not_tracked",
+                    "the group does not fail over if {interface} goes down, because it has no address there; add "
+                    "the interface to track_interface",
+                    interface=name,
+                )
+                self._result.record_behavior_difference(text, setting.line)
 
     def _add_addresses(self, instance: ConfigEntry, group: str) -> list[str]:
-        refresh = (
-            clamped_duration(self._settings.consume_value(instance, "garp_master_refresh"), 1) or self._garp_refresh
-        )
+        refresh = self._settings.consume_duration(instance, "garp_master_refresh", minimum=1) or self._garp_refresh
         base_interface = self._settings.consume_value(instance, "interface") or self.default_interface
 
         def mac_for(entry: ConfigEntry) -> str:

@@ -8,7 +8,6 @@ from typing import Any
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker, find_instance_on_peer
-from hasys.importing.keepalived.track_rules import clamped_duration
 from hasys.importing.result import ImportResult, parse_nodes
 from hasys.model.coded_messages import msg
 
@@ -41,7 +40,7 @@ class PriorityTranslator:
         """
         nodes = parse_nodes(self._nodes)
         own_priority = _read_priority(self._settings, instance)
-        is_backup = self._settings.consume_value(instance, "state").upper() == "BACKUP"
+        is_backup = _read_state(self._settings, instance) == "BACKUP"
         if own_priority is None or "=" in self._nodes[0]:
             return nodes
         explicit = {
@@ -83,7 +82,7 @@ class PriorityTranslator:
 
     def _active_active_max_priority(self, first_instances: Sequence[ConfigEntry]) -> int | None:
         """Return the highest priority if all groups start as BACKUP and differ only in their priorities."""
-        if any(self._settings.consume_value(instance, "state").upper() == "MASTER" for instance in first_instances):
+        if any(_read_state(self._settings, instance) == "MASTER" for instance in first_instances):
             return None
         priorities = {
             priority
@@ -97,7 +96,7 @@ class PriorityTranslator:
         first, *rest = instances
         priority = _read_priority(self._settings, first)
         for instance in rest:
-            self._settings.consume_value(instance, "state")
+            _read_state(self._settings, instance)
             if _read_priority(self._settings, instance) not in (None, priority):
                 setting = self._settings.consume_last(instance, "priority")
                 assert setting is not None, "the priority was just read from this setting"
@@ -114,7 +113,9 @@ class PriorityTranslator:
         """Return the quiet time after which the group returns to the preferred node, or "" if it does not return."""
         quiet, no_preempt = "", False
         for instance in instances:
-            delay = clamped_duration(self._settings.consume_value(instance, "preempt_delay"), 1)
+            delay = self._settings.consume_duration(instance, "preempt_delay", minimum=1)
+            if self._settings.consume_value(instance, "preempt_delay") == "0":
+                delay = "1s"
             immediate = "1s" if self._settings.consume_last(instance, "preempt") is not None else ""
             quiet = quiet or delay or immediate
             no_preempt = self._settings.consume_last(instance, "nopreempt") is not None or no_preempt
@@ -139,6 +140,17 @@ def _host_specific_priority(settings: SettingTracker, instance: ConfigEntry, own
     settings.consume_value(counterpart, "state")
     priority = _read_priority(settings, counterpart)
     return None if priority == own_priority else priority
+
+
+def _read_state(settings: SettingTracker, instance: ConfigEntry) -> str:
+    state = settings.consume_value(instance, "state").upper()
+    if state not in ("MASTER", "BACKUP") and (setting := settings.consume_last(instance, "state")):
+        settings.mark_untranslated(
+            setting,
+            unsupported_settings.placeholder_skip_reason(setting)
+            or msg("keepalived.invalid_state", "expected MASTER or BACKUP"),
+        )
+    return state
 
 
 def _read_priority(settings: SettingTracker, instance: ConfigEntry) -> int | None:

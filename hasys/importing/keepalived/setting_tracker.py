@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.model.coded_messages import msg
+
+_SECONDS_PATTERN = re.compile(r"\d{1,9}(\.\d{1,6})?", re.ASCII)
 
 
 class SettingTracker:
@@ -97,6 +100,27 @@ class SettingTracker:
                 or msg("keepalived.options_dropped", "imported without {options}", options=repr(rest)),
             )
         return setting.words[1]
+
+    def consume_duration(self, block: ConfigEntry, *names: str, minimum: float, maximum: float = 3600) -> str:
+        """Return a number of seconds as a duration within the bounds, and report a value that is not used as it is.
+
+        Return "" for a value that is missing, invalid or 0, with which keepalived uses its default.
+        """
+        text, setting = self.consume_value(block, *names), self.consume_last(block, *names)
+        if setting is None or not text:
+            return ""
+        if not _SECONDS_PATTERN.fullmatch(text):
+            reason = msg("keepalived.invalid_duration", "expected a number of seconds")
+            self.mark_untranslated(setting, unsupported_settings.placeholder_skip_reason(setting) or reason)
+            return ""
+        if not float(text):
+            return ""
+        duration = f"{min(maximum, max(minimum, float(text))):.6g}s"
+        if not minimum <= float(text) <= maximum:
+            self.mark_untranslated(
+                setting, msg("keepalived.duration_limited", "out of range, so {duration} is used", duration=duration)
+            )
+        return duration
 
     @property
     def used_lines(self) -> frozenset[int]:

@@ -14,15 +14,11 @@ from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult, to_dns_label
 from hasys.model.coded_messages import msg
 
-_SECONDS_PATTERN = re.compile(r"\d{1,6}(\.\d{1,6})?", re.ASCII)
+_DEFAULT_TIMEOUT_SECONDS = 2
+"""The timeout of a Monitor that sets none."""
 _SpecBuilder: TypeAlias = Callable[[ConfigEntry], dict[str, object]]
 _FAILOVER_ACTION = {"on": "All", "action": "Failover"}
 """A node on which the monitor fails gives up the group and becomes the last choice for it."""
-
-
-def clamped_duration(text: str, minimum: float, maximum: float = 3600.0) -> str:
-    """Return a number of seconds as a duration clamped to the bounds, or "" if ``text`` is not a number."""
-    return f"{min(maximum, max(minimum, float(text))):.6g}s" if _SECONDS_PATTERN.fullmatch(text) else ""
 
 
 class TrackTranslator:
@@ -58,6 +54,9 @@ class TrackTranslator:
                         self._settings.mark_used(tracked)
                     case "track_interface":
                         self._add_interface_monitor(tracked)
+
+    def is_monitored(self, interface: str) -> bool:
+        return ("interface", interface) in self._monitored
 
     def _add_script_or_process_monitor(
         self, tracked: ConfigEntry, definitions: Mapping[str, ConfigEntry], build_spec: _SpecBuilder
@@ -107,10 +106,13 @@ class TrackTranslator:
         for note in script.notes:
             self._result.record_behavior_difference(note, setting.line)
         self._warn_if_stops_keepalived(script, setting.line)
-        timeout = clamped_duration(self._settings.consume_value(definition, "timeout"), 0.1)
+        timeout = self._settings.consume_duration(definition, "timeout", minimum=0.1)
+        interval = self._settings.consume_duration(definition, "interval", minimum=0.2) or "1s"
+        if not timeout and float(interval[:-1]) > _DEFAULT_TIMEOUT_SECONDS:
+            timeout = interval  # keepalived lets a script run for a whole interval.
         return {
             "script": run,
-            "interval": clamped_duration(self._settings.consume_value(definition, "interval"), 0.2) or "1s",
+            "interval": interval,
             **({"timeout": timeout} if timeout else {}),
             "failures": self._read_number(definition, "fall", 1),
         }

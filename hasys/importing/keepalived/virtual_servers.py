@@ -11,7 +11,6 @@ from typing import Any
 from hasys.importing.keepalived import script_setting_parser, stop_script_detection
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
-from hasys.importing.keepalived.track_rules import clamped_duration
 from hasys.importing.result import ImportResult, to_dns_label
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
@@ -173,7 +172,7 @@ class VirtualServerTranslator:
     def _add_monitor(self, server: ConfigEntry) -> None:
         """Add a ``Monitor`` for a virtual server that only checks the local node."""
         ((address, port),), (real,) = self._frontends(server), _real_servers(server)
-        interval = clamped_duration(self._settings.consume_value(server, "delay_loop"), 0.2)
+        interval = self._settings.consume_duration(server, "delay_loop", minimum=0.2)
         for name in (*_SCHEDULER_KEYS, *_FORWARDING_KEYS, "protocol", "persistence_timeout"):
             self._settings.consume_last(server, name)
         self._settings.consume_last(real, "notify_down")
@@ -228,10 +227,12 @@ class VirtualServerTranslator:
             )
         spec["forwarding"] = FORWARDING[(value(server, *_FORWARDING_KEYS) or "NAT").upper()]
         if persistence := self._settings.consume_last(server, "persistence_timeout"):
-            text = persistence.words[1] if len(persistence.words) > 1 else "360"
-            if text != "0" and (time := clamped_duration(text, 1, 604_800)):
+            time = "360s"
+            if len(persistence.words) > 1:
+                time = self._settings.consume_duration(server, "persistence_timeout", minimum=1, maximum=604_800)
+            if time:
                 spec["persistence"] = f"{round(float(time[:-1]))}s"
-        interval = clamped_duration(value(server, "delay_loop"), 0.2)
+        interval = self._settings.consume_duration(server, "delay_loop", minimum=0.2)
         backends = [self._backend_spec(server, item, interval) for item in _real_servers(server)]
         checks = [item.pop("check", {}) for item in backends]
         if checks[0] and all(check == checks[0] for check in checks):
@@ -276,11 +277,19 @@ class VirtualServerTranslator:
             check["failures"] = int(retries) + 1
         if checks:
             check |= self._health_check_spec(settings.mark_used(checks[0]))
+            if not {"interval", "timeout"} <= check.keys():
+                self._result.record_behavior_difference(
+                    msg(
+                        "keepalived.check_defaults",
+                        "without delay_loop or a timeout, a check gets the shorter default of hasys",
+                    ),
+                    checks[0].line,
+                )
         return {**spec, "check": check} if check else spec
 
     def _health_check_spec(self, checker: ConfigEntry) -> dict[str, object]:
         settings, spec = self._settings, dict[str, object]()
-        if timeout := clamped_duration(settings.consume_value(checker, "connect_timeout", "misc_timeout"), 0.1):
+        if timeout := settings.consume_duration(checker, "connect_timeout", "misc_timeout", minimum=0.1):
             spec["timeout"] = timeout
         port = settings.consume_value(checker, "connect_port")
         if port.isdecimal() and 0 < int(port) < 65536:

@@ -48,8 +48,10 @@ def add_addresses(
                 element.take_choice("check", "on")
                 address = _resolve(result, element, by_ip, spare)
                 if address is None:
+                    result.lacks_address = True
                     continue
                 error = string_formats.check_ip_prefix(str(address))
+                result.lacks_address |= bool(error)
                 if str(address.ip) in names:
                     error = msg("import_safekit.duplicate", "this is already defined")
                 if error:

@@ -548,3 +548,61 @@ def test_command_prints_manifest_and_reports_skipped_lines_on_stderr(tmp_path: P
     result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1"])
     assert result.exit_code == 1
     assert has_message(result.stderr, "cli_import.invalid_input", limit=256)
+
+
+def instance_with(settings: str, before: str = "", address: str = "192.0.2.9/24") -> str:
+    return f"{before}\nvrrp_instance web {{\n virtual_ipaddress {{\n {address}\n }}\n {settings}\n}}\n"
+
+
+@pytest.mark.parametrize(
+    ("setting", "code", "interval"),
+    [
+        ("garp_master_refresh 7200", "keepalived.duration_limited", "3600s"),
+        ("garp_master_refresh often", "keepalived.invalid_duration", None),
+        ("state PRIMARY", "keepalived.invalid_state", None),
+    ],
+)
+def test_value_that_is_not_used_as_written_is_reported(setting: str, code: str, interval: str | None) -> None:
+    result = keepalived.translate(instance_with(setting), NODES)
+    assert [has_message(line, code) for line in result.skipped] == [True]
+    assert specs(result)["VirtualIP/ip-192-0-2-9"].get("announceInterval") == interval
+
+
+def test_refresh_interval_of_zero_does_not_announce_every_second() -> None:
+    result = keepalived.translate(instance_with("garp_master_refresh 0"), NODES)
+    assert "announceInterval" not in specs(result)["VirtualIP/ip-192-0-2-9"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "timeout"), [("interval 30", "30s"), ("interval 30\ntimeout 4", "4s"), ("", None)]
+)
+def test_script_without_a_timeout_may_run_for_its_interval(settings: str, timeout: str | None) -> None:
+    script = f"vrrp_script slow {{\n script /bin/check\n {settings}\n}}"
+    result = keepalived.translate(instance_with("track_script { slow }", script), NODES)
+    assert specs(result)["Monitor/slow"].get("timeout") == timeout
+    assert validation_errors(result) == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_noted"),
+    [
+        ("interface eth1", True),
+        ("interface eth2", False),
+        ("interface eth1\ndont_track_primary", False),
+        ("interface eth1\ntrack_interface { eth1 }", False),
+    ],
+)
+def test_interface_that_only_keepalived_tracks_is_noted(settings: str, is_noted: bool) -> None:
+    result = keepalived.translate(instance_with(settings, address="192.0.2.9/24 dev eth2"), NODES)
+    assert any(has_message(note, "keepalived.primary_not_tracked") for note in result.notes) == is_noted
+
+
+@pytest.mark.parametrize(
+    ("address", "settings", "status"),
+    [("192.0.2.X", "notify_master /bin/up", 1), ("", "", 1), ("", "notify_master /bin/up", 0)],
+)
+def test_file_whose_groups_would_have_no_address_is_refused(address: str, settings: str, status: int) -> None:
+    text = instance_with(settings, address=address)
+    result = CliRunner().invoke(app, ["import", "keepalived", "-", "--node", "n1"], input=text)
+    assert result.exit_code == status
+    assert has_message(result.stderr, "cli_import.no_keepalived_address") == bool(status)
