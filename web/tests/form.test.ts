@@ -15,7 +15,7 @@ import {
 import { revertChange } from '../src/form/revert'
 import { getFields, getUnions, isPerNode, RESTARTABLE_KINDS, SPECS, STEP_KINDS } from '../src/form/schema'
 import { findNodesMissing } from '../src/form/suggestions'
-import { buildManifests, DEFAULT_ANSWERS, detectProduct } from '../src/form/wizard'
+import { buildManifests, DEFAULT_ANSWERS, needsGroupName } from '../src/form/wizard'
 import { InventoryResponseSchema } from '../src/generated/hasys/v1/api_pb'
 import { EventSchema } from '../src/generated/hasys/v1/objects_pb'
 import korean from '../src/i18n/schema.ko.json'
@@ -141,9 +141,11 @@ test('the wizard builds a group whose service starts after its address and disk'
   expect(monitor?.spec.restart).toEqual({ resource: 'web-service' })
 })
 
-test('the product is detected from its configuration file', () => {
-  expect(detectProduct('! mine\nvrrp_instance web {\n}')).toBe('keepalived')
-  expect(detectProduct('HB_GRPN=GROUP\nexport HB_GRPN')).toBe('hasys-v5')
+test('a group name is requested only for the files that have none', () => {
+  expect(needsGroupName('! mine\nvrrp_instance web {\n}')).toBe(false)
+  expect(needsGroupName('primitive ip IPaddr2 params ip=192.0.2.1')).toBe(false)
+  expect(needsGroupName('<safe>')).toBe(true)
+  expect(needsGroupName('HB_GRPN=GROUP\nexport HB_GRPN')).toBe(true)
 })
 
 test('nodes that lack a systemd unit are reported in advance', () => {

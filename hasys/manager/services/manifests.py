@@ -11,7 +11,7 @@ from hasys.api.schema.manifest import InvalidManifest, load
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.render import dump_yaml, to_json
 from hasys.api.schema.validation import check_object
-from hasys.importing import detection, hasys_v5, keepalived
+from hasys.importing import detection, hasys_v5, keepalived, pacemaker, patroni, safekit
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
@@ -53,8 +53,10 @@ class Manifests:
         if error := next(filter(None, map(node_argument_error, request.nodes)), ""):
             raise Refused(error)
         imported = await asyncio.to_thread(_translate_imported_config, request)
-        manifest = await asyncio.to_thread(_parse_manifest, dump_yaml({"kind": "List", "items": imported.objects}))
-        response = pb.Translated(manifest=manifest if imported.objects else None)
+        response = pb.Translated()
+        if imported.objects:
+            text = dump_yaml({"kind": "List", "items": imported.objects})
+            response.manifest.CopyFrom(await asyncio.to_thread(_parse_manifest, text))
         set_prose(response, left=imported.skipped, notes=imported.notes)
         return response
 
@@ -91,23 +93,27 @@ def _render_manifest(originals: Iterable[objects.Object]) -> pb.Manifest:
 
 
 def _translate_imported_config(request: pb.TranslateRequest) -> ImportResult:
-    products = detection.detect_text(request.text)
-    if products and not {"keepalived", "hasys-v5"} & set(products):
-        raise Refused(
-            msg(
-                "manager_api.import_needs_cli",
-                "this page cannot import the configuration of that product; use 'hasys import {product}'",
-                product=products[0],
-            )
-        )
-    if request.product == "keepalived":
-        return keepalived.translate(request.text, request.nodes)
-    if request.product == "hasys-v5":
-        return hasys_v5.translate(request.text, hasys_v5.ImportOptions(request.group or "ha-group", request.nodes))
+    """Translate the text. The result has no objects if nothing of the service could be imported."""
+    text, nodes = request.text, request.nodes
+    products = detection.detect_text(text) or [request.product]
+    match products[0] if len(products) == 1 else request.product if request.product in products else "":
+        case "keepalived":
+            result = keepalived.translate(text, nodes)
+            result.objects = result.objects if keepalived.has_service(result) else []
+            return result
+        case "pacemaker":
+            cluster = pacemaker.translate(text, nodes)
+            cluster.objects = cluster.objects if cluster.has_groups else []
+            return cluster
+        case "patroni":
+            return patroni.translate(text, nodes)
+        case "safekit":
+            return safekit.translate(text, safekit.ImportOptions(nodes, request.group or "module"))
+        case "hasys-v5":
+            return hasys_v5.translate(text, hasys_v5.ImportOptions(request.group or "ha-group", nodes))
     raise Refused(
         msg(
-            "manager_api.import_product_unknown",
-            "cannot import the configuration of {product!r}; supported products are hasys-v5 and keepalived",
-            product=request.product[:40],
+            "manager_api.import_undetected",
+            "cannot tell which product this configuration belongs to; use 'hasys import PRODUCT FILE'",
         )
     )

@@ -1431,11 +1431,11 @@ class TranslateRequest(_message.Message):
     NODES_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
     product: _builtins.str
-    """hasys-v5 | keepalived"""
+    """As in "hasys import". It is used only if the text does not identify the product."""
     text: _builtins.str
     """The content of the product's configuration file."""
     group: _builtins.str
-    """For hasys-v5: the name of the group."""
+    """For hasys-v5 and safekit: the name of the group."""
     @_builtins.property
     def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The nodes that may run the groups, the preferred one first: n1, or n1=100 with a priority."""

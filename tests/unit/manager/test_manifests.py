@@ -73,10 +73,28 @@ async def test_keepalived_config_is_translated_and_unsupported_lines_are_listed(
     assert any(has_message(line, "keepalived.disable_first") for line in result.notes)
 
 
-async def test_configuration_that_only_the_command_line_imports_is_refused() -> None:
-    request = pb.TranslateRequest(product="hasys-v5", text="<safe>\n</safe>\n", nodes=["n1"])
-    with pytest.raises(Refused, match=pattern("manager_api.import_needs_cli", product="safekit")):
-        await Manifests().translate(request, REQUESTER)
+@pytest.mark.parametrize(
+    ("text", "kinds"),
+    [
+        ("primitive web systemd:nginx", ["group", "systemd_unit"]),
+        ("primitive dlm ocf:pacemaker:controld\nprimitive power stonith:fence_apc ip=pdu", []),
+        ("vrrp_instance web {\n  virtual_ipaddress {\n    192.0.2.X\n  }\n}\n", []),
+        ("scope: db\npostgresql:\n  data_dir: /srv/db\n", ["group", "postgresql"]),
+        (
+            '<safe><service mode="mirror"><rfs><replicated dir="/srv/data"/></rfs></service></safe>',
+            ["group", "replicated_directory"],
+        ),
+    ],
+)
+async def test_product_is_detected_from_the_text(text: str, kinds: list[str]) -> None:
+    result = await Manifests().translate(pb.TranslateRequest(text=text, nodes=["n1", "n2"]), REQUESTER)
+    assert [item.WhichOneof("kind") for item in result.manifest.objects] == kinds
+    assert kinds or result.left
+
+
+async def test_text_of_an_unknown_product_is_refused() -> None:
+    with pytest.raises(Refused, match=pattern("manager_api.import_undetected")):
+        await Manifests().translate(pb.TranslateRequest(text="hello", nodes=["n1"]), REQUESTER)
 
 
 async def test_translation_is_refused_when_nodes_are_missing_or_invalid() -> None:

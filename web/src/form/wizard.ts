@@ -85,7 +85,7 @@ export function buildManifests(answers: WizardAnswers): Manifest[] {
 /** Add the default suffix to a unit name: nginx becomes nginx.service. */
 const toFullUnitName = (unit: string) => (!unit || unit.includes('.') ? unit : `${unit}.service`)
 
-/** Detect which product a configuration file belongs to. */
-export function detectProduct(text: string): 'keepalived' | 'hasys-v5' {
-  return /^\s*(vrrp_|global_defs|virtual_server|include)/m.test(text) ? 'keepalived' : 'hasys-v5'
+/** Return whether a configuration file is from SafeKit or HA_SYS, whose files do not name their group. */
+export function needsGroupName(text: string): boolean {
+  return /<safe[\s>]|^[ \t]*(export[ \t]+)?[A-Z][A-Z0-9_]*=/m.test(text)
 }

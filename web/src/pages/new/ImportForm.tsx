@@ -10,7 +10,7 @@ import { NameFields, useGroupNames } from '../../form/NameFields'
 import { withDisplayName } from '../../form/names'
 import { getEligibleNodes } from '../../form/nodes'
 import { Review } from '../../form/Review'
-import { detectProduct } from '../../form/wizard'
+import { needsGroupName } from '../../form/wizard'
 import { Manifests } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
 import type { Cluster } from '../../state/snapshot'
@@ -18,10 +18,7 @@ import { CreatedGroups } from './CreatedGroups'
 
 const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)', fontSize: 13 } }
 
-/**
- * Import a configuration of HA_SYS or keepalived, and show the resulting manifests and what remains to be
- * filled in.
- */
+/** Import another product's configuration, and show the resulting manifests and what remains to be filled in. */
 export function ImportForm({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const [text, setText] = useState('')
@@ -30,9 +27,8 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
   const { describeFault } = useFaultTexts()
   const [yaml, setYaml] = useState('')
   const [createdGroups, setCreatedGroups] = useState<string[]>([])
-  const product = detectProduct(text)
   const translation = useMutation({
-    mutationFn: () => rpc(Manifests.method.translate, { text, product, nodes, group: names.name }),
+    mutationFn: () => rpc(Manifests.method.translate, { text, nodes, group: names.name }),
     onSuccess: (response) => setYaml(response.manifest?.yaml ?? ''),
   })
   const parsed = useQuery({
@@ -84,7 +80,7 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
             value={nodes}
             onChange={setNodes}
           />
-          {text && product === 'hasys-v5' && <NameFields names={names} />}
+          {needsGroupName(text) && <NameFields names={names} />}
           {translation.error && <Alert color="red">{translation.error.message}</Alert>}
           <Button
             onClick={() => translation.mutate()}
