@@ -92,6 +92,12 @@ def translate(
             "hasys overrides a few parameters, such as ssl and fsync; see 'hasys docs postgresql-settings'",
         )
     )
+    if local.text("consul", "register_service").lower() in _TRUE:
+        reason = msg(
+            "import_patroni.consul_service",
+            "hasys registers no service in Consul; clients that find the primary there need a virtual IP (--address)",
+        )
+        report(result, local, ("consul", "register_service"), reason)
     report_remaining(result, local)
     report_remaining(result, shared)
     return result

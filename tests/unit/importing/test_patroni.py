@@ -170,3 +170,8 @@ def test_aliases_cannot_multiply_the_work() -> None:
     levels = [f"l{n}: &l{n} {{{', '.join(f'k{k}: *l{n - 1}' for k in range(9))}}}" for n in range(1, 15)]
     with pytest.raises(Refused):
         translate("\n".join([LOCAL, "l0: &l0 {a: 1}", *levels]))
+
+
+def test_service_registration_in_consul_is_reported_on_its_own() -> None:
+    result = translate(LOCAL + "consul:\n  host: 192.0.2.1:8500\n  register_service: true\n")
+    assert sum(has_message(line, "import_patroni.consul_service") for line in result.skipped) == 1
