@@ -188,6 +188,7 @@ nav:
           - reference/directories.md
           - reference/postgresql-settings.md
           - reference/pacemaker.md
+          - reference/import-rate.md
           - reference/patroni.md
           - reference/sites.md
           - reference/placement.md

@@ -15,7 +15,7 @@ from tests.support.cli.import_results import specs
 from tests.support.cli.import_samples import KEEPALIVED
 from tests.support.cli.pacemaker_samples import SECRET, SHOP_CRM, SHOP_XML, SYNTAX_CRM
 from tests.unit.importing.pacemaker.helpers import cib, codes, crm, faults, groups, omitted
-from tools.pacemaker_import_rate import measure
+from tools.import_rate import measure
 
 PROMOTABLE = '<master id="m"><primitive id="db" class="ocf" provider="acme" type="db"/></master>'
 
@@ -170,4 +170,4 @@ def test_command_reports_an_incomplete_import(hasys: Run) -> None:
 )
 def test_rate_tool_classifies_a_file(tmp_path: Path, text: str, outcome: str) -> None:
     (tmp_path / "input").write_text(text)
-    assert measure(tmp_path / "input")[0] == outcome
+    assert measure("pacemaker", tmp_path / "input").outcome == outcome
