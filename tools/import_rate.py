@@ -21,6 +21,7 @@ from hasys.api.schema.manifest import load
 from hasys.api.schema.offline_validation import check_offline
 from hasys.importing import keepalived, pacemaker, patroni, safekit, sources
 from hasys.importing.pacemaker import PacemakerImport, Severity
+from hasys.importing.pacemaker.installed_agents import read_installed_agent
 from hasys.importing.result import ImportResult
 from hasys.model.coded_messages import iter_coded_messages
 from hasys.model.errors import Refused
@@ -82,9 +83,7 @@ def _find_messages(error: Refused, code: str) -> list[Mapping[str, str]]:
 
 def translate_pacemaker(text: str, include_inactive: bool) -> PacemakerImport:
     """Translate a file, with the nodes that a user would have to name."""
-    run = partial(
-        pacemaker.translate, text, include_inactive=include_inactive, read_agent=pacemaker.read_installed_agent
-    )
+    run = partial(pacemaker.translate, text, include_inactive=include_inactive, read_agent=read_installed_agent)
     try:
         return run()
     except Refused as error:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from hasys.importing.pacemaker.agent_source import AgentReader, drop_unread_parameters, read_installed_agent
+from hasys.importing.pacemaker.agent_source import AgentReader, drop_unread_parameters
 from hasys.importing.pacemaker.crm_syntax import has_statement, parse_crm
 from hasys.importing.pacemaker.elements import parse_xml
 from hasys.importing.pacemaker.fencing import is_fence_device, write_fencing
@@ -37,7 +37,6 @@ __all__ = [
     "looks_like_cib",
     "looks_like_crm",
     "parse_status",
-    "read_installed_agent",
     "translate",
 ]
 
@@ -72,7 +71,7 @@ def translate(
 
     ``nodes`` are the names of the nodes in hasys, by default those in the file. ``renamed`` maps names in Pacemaker to
     names in hasys. With ``include_inactive``, stopped and unmanaged resources are imported like the others. With
-    ``read_agent``, such as :func:`read_installed_agent`, the parameters that an agent never reads are left out.
+    ``read_agent``, such as that in ``installed_agents``, the parameters that an agent never reads are left out.
 
     Raise ``Refused`` if the input is not a configuration or its nodes are unknown. Anything else that cannot be
     translated is listed in ``omissions``.

@@ -7,35 +7,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from functools import lru_cache
 
 from hasys.importing.pacemaker.model import Resource
 from hasys.importing.pacemaker.report import Severity
 from hasys.importing.pacemaker.resources import Translation, parameters_of
 from hasys.model.coded_messages import msg
-from hasys.ocf.agents import agent_path
 from hasys.ocf.parameters import GENERIC_PARAMETERS
 
 AgentReader = Callable[[str], str | None]
 """Returns the source of an OCF agent together with its libraries, or None if that is not available."""
-
-_MAX_FILE_BYTES = 1 << 20
-
-
-@lru_cache(maxsize=64)
-def read_installed_agent(agent: str) -> str | None:
-    """Implement :data:`AgentReader` for the shell agents on this machine. The agent is read and not run."""
-    path = agent_path(agent)
-    libraries = path.parents[2] / "lib"
-    try:
-        source = path.read_bytes() if path.is_file() else b""
-        if not re.match(rb"#!.*sh\b", source) or b"<parameter" not in source:
-            return None
-        files = {file for name in ("heartbeat", path.parent.name) for file in (libraries / name).glob("*")}
-        parts = [file.read_bytes() for file in files if file.is_file() and file.stat().st_size < _MAX_FILE_BYTES]
-    except OSError:
-        return None
-    return b"\n".join([source, *parts]).decode("utf-8", "replace")
 
 
 def drop_unread_parameters(primitive: Resource, translation: Translation, read_agent: AgentReader) -> None:

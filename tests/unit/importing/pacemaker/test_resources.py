@@ -9,6 +9,7 @@ import pytest
 
 from hasys.importing import pacemaker
 from hasys.importing.pacemaker import Severity, Target
+from hasys.importing.pacemaker.installed_agents import read_installed_agent
 from tests.proofs import proves
 from tests.support.cli.import_results import specs, validation_errors
 from tests.support.cli.pacemaker_samples import SECRET, SHOP_CRM, SHOP_XML
@@ -248,7 +249,7 @@ def test_parameter_that_the_installed_agent_never_reads_is_reported(
     monkeypatch.setattr("hasys.ocf.agents.ocf_root", lambda: tmp_path)
     result = crm(
         "primitive a ocf:acme:app params log=1 hidden=2 logfile=3\nprimitive b ocf:acme:absent params logfile=3",
-        read_agent=pacemaker.read_installed_agent,
+        read_agent=read_installed_agent,
     )
     assert specs(result)["OcfResource/a"]["parameters"] == {"log": "1", "hidden": "2"}
     assert specs(result)["OcfResource/b"]["parameters"] == {"logfile": "3"}
