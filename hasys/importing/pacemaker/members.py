@@ -134,7 +134,7 @@ def _check_agent(config: Configuration, primitive: Resource) -> None:
     is_guest = config.meta(primitive, "remote-node") is not None
     if (
         (primitive.agent_class == "ocf" and primitive.type in _NEED_PACEMAKER)
-        or (primitive.clone and file_system in _CLUSTER_FILE_SYSTEMS)
+        or (file_system in _CLUSTER_FILE_SYSTEMS and (primitive.clone or _has_lock_manager(config)))
         or is_guest
     ):
         raise Unsupported(
@@ -144,6 +144,10 @@ def _check_agent(config: Configuration, primitive: Resource) -> None:
                 name="remote-node" if is_guest else file_system or primitive.agent,
             )
         )
+
+
+def _has_lock_manager(config: Configuration) -> bool:
+    return any(item.type == "controld" for item in config.resources.values())
 
 
 def _number(config: Configuration, clone: Resource, *names: str, default: int) -> int:

@@ -272,3 +272,9 @@ def test_promotable_resource_on_two_nodes_is_said_to_need_a_witness() -> None:
     text = "primitive a redis\nms m a"
     assert "promotable_witness" in codes(pacemaker.translate(text, ["n1", "n2"]).notes)
     assert "promotable_witness" not in codes(crm(text).notes)
+
+
+def test_single_cluster_file_system_is_refused_if_pacemaker_runs_its_lock_manager() -> None:
+    mount = "primitive a Filesystem params fstype=ocfs2\n"
+    assert omitted(crm(mount)) == {}
+    assert omitted(crm(f"{mount}primitive dlm controld", "z")) == dict.fromkeys(("a", "dlm"), "needs_pacemaker")
