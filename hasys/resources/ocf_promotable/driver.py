@@ -194,11 +194,7 @@ class PromotableDriver(Driver):
         await self._wait_for_instance(lambda: instance.is_settled)
         if service.local.is_fenceable and (service.has_lost_processes or not service.local.is_running):
             await self.stop(force=True)
-        if not service.local.is_running:
-            await self._state.change(shared_state.mark_stopped(self._node))
-        await self._check_eligibility()
-        await self._announce_loss_of_primary()
-        await self._wait_for_instance(lambda: service.local.is_running)
+        await self._wait_until_eligible_and_running()
         if not self._is_forced and not service.local.is_fenceable:
             await self._wait_for_approval()
         async with instance.control:
@@ -216,6 +212,21 @@ class PromotableDriver(Driver):
         # Clients come only after this, so the other instances stay eligible until they follow.
         await instance.announce(self._mark_promoted, notify("post", "promote", self._node), epoch=self._epoch)
         await self._drop_departed_once()
+
+    async def _wait_until_eligible_and_running(self) -> None:
+        """Wait until the instance runs. Raise ``PermanentError`` if another node has to take over instead."""
+        service = self._service
+        while True:
+            if not service.local.is_running:
+                await self._state.change(shared_state.mark_stopped(self._node))
+            await self._check_eligibility()
+            await self._announce_loss_of_primary()
+            # The resource agent can approve another instance meanwhile, which keeps this one from starting.
+            await self._wait_for_instance(
+                lambda: service.local.is_running or bool(self._state.record.successors - {self._node})
+            )
+            if service.local.is_running:
+                return
 
     async def _wait_for_instance(self, condition: Callable[[], bool]) -> None:
         """Wait for the instance's own task. Raise ``TemporaryError`` if one of its attempts fails meanwhile."""
@@ -331,7 +342,7 @@ class PromotableDriver(Driver):
             return
         if not self._is_forced and (obstacle := record_of(state).find_obstacle(self._node)):
             raise PermanentError(obstacle)
-        if not self._service.local.is_running:
+        if not self._service.local.is_running or self._service.has_lost_processes:
             raise TemporaryError(msg("application.not_running", "the service is not running"))
         state.term, state.primary, state.epoch = state.term + 1, self._node, self._epoch
         state.promoted, state.chosen = False, ""
