@@ -20,11 +20,10 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.kinds.ocf_resource import KIND, META_PREFIX, instance_name
 from hasys.linux.cgroup import MAX_KILL_PASSES
-from hasys.model.coded_messages import join_texts, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.ocf.environment import action_timeout, monitor_interval
 from hasys.ocf.metadata import Metadata
-from hasys.ocf.parameters import check_parameters
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import REPLICAS_DIR, Cgroup
@@ -165,15 +164,13 @@ class PromotableService:
         return self._runner.metadata or await self._runner.load()
 
     async def validate(self) -> None:
-        """Raise ``HasysError`` unless the agent is promotable, and accepts the parameters in the spec."""
-        runner = ActionRunner(self.resource, self._paths)
-        metadata = await runner.load(needs_secrets=True)
-        problems = [p.message for p in check_parameters(metadata, self.resource.spec.parameters, runner.secrets)]
-        if not metadata.is_promotable:
+        """Raise ``HasysError`` unless the agent is promotable and the secrets can be read.
+
+        The parameters are left to the agent, because its metadata must not prevent a start that it would perform.
+        """
+        if not (await ActionRunner(self.resource, self._paths).load(needs_secrets=True)).is_promotable:
             agent = self.resource.spec.agent
-            problems.append(msg("promotable.agent_not_promotable", "{agent} has no promote action", agent=agent))
-        if problems:
-            raise PermanentError(join_texts("; ", problems))
+            raise PermanentError(msg("promotable.agent_not_promotable", "{agent} has no promote action", agent=agent))
 
     async def timeout_of(self, action: str) -> float:
         return action_timeout(self.resource.spec, await self.load_metadata(), action)
