@@ -10,7 +10,7 @@ from pathlib import Path
 
 import anyio
 from anyio import to_thread
-from anyio.abc import SocketStream, TaskGroup
+from anyio.abc import SocketListener, SocketStream, TaskGroup
 
 from hasys.ocf.environment import SYSTEM_PATH
 from hasys.resources.driver import TemporaryError
@@ -44,8 +44,12 @@ class CommandServer:
                 listener = await anyio.create_unix_listener(self._socket_path, mode=0o600)
             except OSError as error:
                 raise TemporaryError(f"{error.filename or self._socket_path}: {error.strerror}") from None
-            self._tasks.start_soon(listener.serve, self._serve)
+            self._tasks.start_soon(self._listen, listener)
             self._is_listening = True
+
+    async def _listen(self, listener: SocketListener) -> None:
+        async with listener:
+            await listener.serve(self._serve)
 
     def environment(self, caller: str) -> dict[str, str]:
         """Return the variables that direct the commands of an action to this server."""
@@ -62,9 +66,11 @@ class CommandServer:
     def _install_commands(self) -> None:
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         program, temporary = self._directory / ".stub", self._directory / ".stub.new"
-        temporary.write_text(f"#!{os.path.realpath(sys.executable)} -IS\n{Path(command_stub.__file__).read_text()}")
-        temporary.chmod(0o700)
-        temporary.replace(program)
+        content = f"#!{os.path.realpath(sys.executable)} -IS\n{Path(command_stub.__file__).read_text()}".encode()
+        if not program.exists() or program.read_bytes() != content:  # A full disk must not fail every action.
+            temporary.write_bytes(content)
+            temporary.chmod(0o700)
+            temporary.replace(program)
         for name in COMMANDS:
             with suppress(FileExistsError):
                 (self._directory / name).symlink_to(program.name)
