@@ -11,6 +11,7 @@ from dataclasses import replace
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.api.server.assignment_check import explain_not_assigned
 from hasys.config import TAKEOVER_POLICIES
 from hasys.lease.policy_change import PolicyRecord
 from hasys.model.cluster_view import ClusterView
@@ -48,17 +49,7 @@ def plan_in_sync_set_change(
     record = group_record(stored.group.status)
     assignment, change = record.assignment, _change_from_request(request)
     response = api_pb2.ChangeCopySetResponse(copies=stored.group.status.directories)
-    if isinstance(change, Begin) and (assignment.node, assignment.epoch) != (request.node, request.epoch):
-        holder = assignment.node or msg("api.no_node", "no node")
-        refusal = msg(
-            "api.not_assigned",
-            "{group} is not assigned to {node} at epoch {epoch}: {holder} has epoch {current_epoch}",
-            group=request.group,
-            node=request.node,
-            epoch=request.epoch,
-            holder=holder,
-            current_epoch=assignment.epoch,
-        )
+    if isinstance(change, Begin) and (refusal := explain_not_assigned(stored.group, request.node, request.epoch)):
         set_prose(response, refused=refusal)
         return None, response
     try:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.promotion import check_limits
+from hasys.api.server.assignment_check import explain_not_assigned
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.store.state_machine import ClusterStateMachine
@@ -48,18 +49,8 @@ def plan_promotion_change(
 
 
 def _check_author(request: api_pb2.ChangePromotionRequest, old: pb.Promotion, group: pb.Group) -> None:
-    new, assignment = request.promotion, group.status.assignment
+    new = request.promotion
     is_member = request.node in old.instances or any(node.name == request.node for node in group.spec.nodes)
     is_claim = (new.term, new.primary) != (old.term, old.primary) or new.promoted > old.promoted
-    if not is_member or (is_claim and (assignment.node, assignment.epoch) != (request.node, request.epoch)):
-        raise Refused(
-            msg(
-                "api.not_assigned",
-                "{group} is not assigned to {node} at epoch {epoch}: {holder} has epoch {current_epoch}",
-                group=request.group,
-                node=request.node,
-                epoch=request.epoch,
-                holder=assignment.node or msg("api.no_node", "no node"),
-                current_epoch=assignment.epoch,
-            )
-        )
+    if (is_claim or not is_member) and (refusal := explain_not_assigned(group, request.node, request.epoch)):
+        raise Refused(refusal)

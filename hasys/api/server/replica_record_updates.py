@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.api.server.assignment_check import explain_not_assigned
 from hasys.config.policy_mode import Mode
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
@@ -46,20 +47,9 @@ def plan_record_change(
     if stored is None or (database is None and (volume is None or machine.cluster_level < KINDS["PostgreSQL"].level)):
         raise database_not_found(request)
     record = group_record(stored.group.status)
-    assignment, first = record.assignment, database.postgresql.spec.first_copy if database is not None else ""
-    if (assignment.node, assignment.epoch) != (request.node, request.epoch):
-        holder = assignment.node or msg("api.no_node", "no node")
-        raise Refused(
-            msg(
-                "api.not_assigned",
-                "{group} is not assigned to {node} at epoch {epoch}: {holder} has epoch {current_epoch}",
-                group=request.group,
-                node=request.node,
-                epoch=request.epoch,
-                holder=holder,
-                current_epoch=assignment.epoch,
-            )
-        )
+    first = database.postgresql.spec.first_copy if database is not None else ""
+    if refusal := explain_not_assigned(stored.group, request.node, request.epoch):
+        raise Refused(refusal)
     replica_record, change = record.copies.get(request.name, ReplicaRecord()), _change_from_request(request)
     if not replica_record.primary and first not in ("", request.node):
         raise Refused(
