@@ -27,7 +27,7 @@ def _is_farm_address(runner: ResourceRunner) -> bool:
 
 
 class FarmReadiness:
-    """Tracks the readiness of one group. It does nothing unless the group is a farm instance."""
+    """Tracks the readiness of one group. It does nothing unless the group is a farm instance with a virtual IP."""
 
     def __init__(self, group: str, guard: ReadinessReceiver) -> None:
         self._group, self._guard = group, guard
@@ -40,6 +40,8 @@ class FarmReadiness:
         previous agent's report remains in effect.
         """
         members = list(runners)
+        if not any(map(_is_farm_address, members)):
+            return
         ready = all(runner.is_up and not runner.stopping for runner in members)
         if ready or self._last_sent[0] or not all(_is_up_or_adopted(runner) for runner in members):
             await self._send(epoch, ready=ready)

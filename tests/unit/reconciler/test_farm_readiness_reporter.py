@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import cast
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.placement.start_order import StepState
 from hasys.reconciler.farm_readiness_reporter import FarmReadiness
 from hasys.reconciler.resource_runner import ResourceRunner
+from hasys.resources.virtual_ip.farm_driver import FarmInstanceIP
 from tests.proofs import proves
 from tests.support.reconciler.recording_guard import RecordingGuard
 
@@ -23,6 +25,7 @@ class FakeRunner:
     progress: StepState = StepState.UP
     adopted: bool = False
     stopping: bool = False
+    driver: object = field(default_factory=lambda: Mock(spec=FarmInstanceIP))
 
     @property
     def is_up(self) -> bool:
@@ -48,6 +51,12 @@ async def test_instance_is_ready_while_all_is_up_and_each_change_is_sent_once() 
     ]
     assert await readiness_updates(up, FakeRunner(stopping=True)) == [(3, True), (3, False)]
     assert await readiness_updates(up, group="web") == []
+
+
+async def test_instance_without_a_virtual_ip_reports_nothing() -> None:
+    """The guard would refuse the report, because it has no buckets to open."""
+    assert await readiness_updates(FakeRunner(StepState.BUSY, driver=None), FakeRunner(driver=None)) == []
+    assert await readiness_updates(FakeRunner(driver=None), FakeRunner()) == [(3, True)]
 
 
 async def test_new_agent_reports_nothing_until_adopted_resources_settle() -> None:
