@@ -7,6 +7,7 @@ A level succeeds only if all of its devices do.
 from __future__ import annotations
 
 import logging
+import os
 import re
 import time
 from dataclasses import dataclass
@@ -41,6 +42,10 @@ class Device:
         options = dict(spec.options)
         try:
             program = await anyio.to_thread.run_sync(fence_agent.find_agent, spec.agent)
+            if not await anyio.to_thread.run_sync(os.access, program, os.X_OK):
+                raise FenceFailed(
+                    msg("application.command_not_executable", "command {path} is not executable", path=program)
+                )
             if spec.secret_file:
                 options |= await anyio.to_thread.run_sync(fence_agent.read_secrets, Path(spec.secret_file))
         except FenceFailed as e:

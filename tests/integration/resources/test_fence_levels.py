@@ -108,9 +108,10 @@ async def test_level_with_a_live_power_supply_fails_and_restores_the_power(rack:
     assert re.search(r"level 1, device 2 .* the power is still on", summary)
 
 
-async def test_nothing_of_a_level_is_switched_if_one_agent_is_missing(rack: Rack) -> None:
-    with pytest.raises(FenceFailed, match=r"level 1, device 2 \(fence_of_nobody\): .* not installed"):
-        await fence(levels([rack.device("a"), pb.FencingDevice(agent="fence_of_nobody")]))
+@pytest.mark.parametrize(("agent", "error"), [("fence_of_nobody", "not installed"), ("/no/fence", "not executable")])
+async def test_nothing_of_a_level_is_switched_if_one_agent_is_missing(rack: Rack, agent: str, error: str) -> None:
+    with pytest.raises(FenceFailed, match=rf"level 1, device 2 \({agent}\): .* {error}"):
+        await fence(levels([rack.device("a"), pb.FencingDevice(agent=agent)]))
     assert rack.switched() == ""
 
 
