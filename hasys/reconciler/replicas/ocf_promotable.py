@@ -65,6 +65,9 @@ class PromotableInstanceManager:
             if record.manifest and (ref := ref_of(record.resource)) not in self._instances:
                 self._instances[ref] = Instance(self._services, record.resource)
         self.on_cache_changed()
+        for instance in self._instances.values():
+            if instance.service.local.needs_demotion:  # A fence may be waiting for that.
+                instance.ensure_supervised()
         return {ref.group for ref in self._instances}
 
     def on_cache_changed(self) -> None:

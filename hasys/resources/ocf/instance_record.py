@@ -67,5 +67,10 @@ async def stop_instance(runner: ActionRunner, record: InstanceRecord, cgroup: Cg
         error = "" if is_stopped else result.cause
     await cgroup.destroy(allow_hung_after=KILL_TIMEOUT_SECONDS)
     if error and needs_proof and (await runner.probe()).code != ExitCode.NOT_RUNNING:
-        raise TemporaryError(msg("ocf.may_be_active", "{cause}; the resource may still be active", cause=error))
+        raise build_stop_error(error)
     return error
+
+
+def build_stop_error(cause: str) -> TemporaryError:
+    """Return the error for a stop that has failed, and that killing the processes cannot replace."""
+    return TemporaryError(msg("ocf.may_be_active", "{cause}; the resource may still be active", cause=cause))

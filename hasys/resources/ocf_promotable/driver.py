@@ -27,6 +27,7 @@ from hasys.resources.driver import (
     FenceTarget,
     PermanentError,
     State,
+    StopTarget,
     Supervision,
     TemporaryError,
 )
@@ -58,7 +59,7 @@ class PromotableDriver(Driver):
         )
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
-        return (CgroupTarget(str(self._service.fenced_cgroup.path)),)
+        return CgroupTarget(str(self._service.fenced_cgroup.path)), StopTarget(str(self._service.marker))
 
     async def adopt(self) -> bool:
         return self._service.local.is_fenceable and self._paths.is_record_current(self._paths.load_record())

@@ -200,9 +200,11 @@ class Instance:
 
     @property
     def _is_driven(self) -> bool:
-        """Whether the instance may be promoted, and the group has not been released since."""
-        ref = self.service.ref
-        return self.service.local.is_fenceable and self._services.records.read(ref.group, ref.name) is not None
+        """Whether the instance may be promoted, and the group has been neither released nor fenced since."""
+        service, ref = self.service, self.service.ref
+        if not service.local.is_fenceable or service.is_demotion_requested:
+            return False
+        return self._services.records.read(ref.group, ref.name) is not None
 
     async def _reconcile(self) -> None:
         async with self.control:

@@ -2,6 +2,7 @@
 
 An unpromoted instance runs in ``copies/<group>/<resource>``, outside the lease. Before a promotion, its processes move
 to the resource's cgroup, which a fence kills. They move back only after the resource agent has confirmed the demotion.
+An instance without processes has a marker (:mod:`hasys.util.stop_markers`) for that time, for which the guard waits.
 """
 
 from __future__ import annotations
@@ -9,7 +10,6 @@ from __future__ import annotations
 import hashlib
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from hasys.linux.cgroup import MAX_KILL_PASSES
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.ocf.environment import action_timeout, monitor_interval
+from hasys.ocf.exit_codes import ExitCode
 from hasys.ocf.metadata import Metadata
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import process
@@ -31,13 +32,14 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.ocf import processes
 from hasys.resources.ocf.actions import ActionResult, ActionRunner
-from hasys.resources.ocf.instance_record import InstanceRecord, encode_resource
-from hasys.resources.ocf.pending_stops import build_detached_paths
+from hasys.resources.ocf.instance_record import InstanceRecord, build_stop_error, encode_resource
+from hasys.resources.ocf.pending_stops import build_detached_paths, suggest_manual_stop
 from hasys.resources.ocf_promotable import commands
 from hasys.resources.ocf_promotable.command_server import CommandServer
 from hasys.resources.ocf_promotable.commands import Call, Mode, Response
 from hasys.resources.ocf_promotable.meta_attributes import clone_attributes, notification_attributes
 from hasys.resources.ocf_promotable.shared_state import GroupState, Sender, SharedState
+from hasys.util import stop_markers
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -46,6 +48,8 @@ RECORD_GROUP = "ocf.instances"
 """The directory of the instances among the runtime records. It outlasts each release of a group."""
 COMMAND_TIMEOUT_SECONDS = 5.0
 """The time that a command waits for the store before it fails."""
+_NOT_PROMOTED_CODES = (ExitCode.SUCCESS, ExitCode.NOT_RUNNING)
+"""The results of ``stop`` and ``monitor`` that rule out a promoted instance."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +86,11 @@ class LocalRecord:
     """The last notification whose action has begun. None is repeated, because not every agent tolerates that."""
 
     @property
+    def needs_demotion(self) -> bool:
+        """Whether the instance may be promoted, and only an action can end that."""
+        return self.is_fenceable and not self.has_processes
+
+    @property
     def resource(self) -> pb.OcfResource:
         resource = InstanceRecord(self.manifest, 0.0).resource
         resource.metadata.uid = self.uid
@@ -113,6 +122,9 @@ class PromotableService:
         )
         self.fenced_cgroup = self._paths.cgroup
         self._unfenced_cgroup = Cgroup(base.path / REPLICAS_DIR / group / name)
+        self.marker = services.records.directory / RECORD_GROUP / f"{self._record_name}.promoted"
+        """The file that keeps the guard from releasing the group while :attr:`LocalRecord.needs_demotion` is set."""
+        self._requested_marker = Path(f"{self.marker}{stop_markers.REQUEST_SUFFIX}")
         self._runner = ActionRunner(resource, self._paths)
         self._lock = anyio.Lock()
         self._ballot_attributes: dict[str, str] = {}
@@ -123,20 +135,35 @@ class PromotableService:
         """Read what an earlier agent has recorded."""
         record = parse_local_record(self._services.records.read(RECORD_GROUP, self._record_name))
         self.local = record if record.uid == self.resource.metadata.uid else LocalRecord()
+        self._remove_obsolete_marker()
 
     def update_record(self, **changes: object) -> None:
         """Change the local record. Raise ``TemporaryError`` if it cannot be written."""
         record = replace(self.local, uid=self.resource.metadata.uid, **changes)  # type: ignore[arg-type]
         try:
+            if record.needs_demotion and not self.local.needs_demotion:
+                self.marker.touch()
             self._services.records.write(RECORD_GROUP, self._record_name, asdict(record))
         except OSError as error:
             raise TemporaryError(f"{self._services.records.directory}: {error.strerror}") from None
         self.local = record
+        self._remove_obsolete_marker()
         self._state.wake()
 
     def delete_record(self) -> None:
         self._services.records.delete(RECORD_GROUP, self._record_name)
         self.local = LocalRecord()
+        self._remove_obsolete_marker()
+
+    def _remove_obsolete_marker(self) -> None:
+        if not self.local.needs_demotion:
+            for path in (self.marker, self._requested_marker):  # This order allows for a concurrent rename.
+                path.unlink(missing_ok=True)
+
+    @property
+    def is_demotion_requested(self) -> bool:
+        """Whether a fence waits for the demotion of an instance without processes."""
+        return self._requested_marker.exists()
 
     @property
     def _record_name(self) -> str:
@@ -309,14 +336,28 @@ class PromotableService:
         await process.wait_until_reaped(pids)
 
     async def stop(self) -> None:
-        """Run the stop action, and kill what it leaves."""
+        """Run the stop action, and kill what it leaves. Raise ``TemporaryError`` if the instance may stay promoted."""
         self.update_record(is_running=False)
-        with suppress(HasysError):  # The agent was uninstalled, for example.
-            if not self.local.has_processes and self.local.is_fenceable:
-                await self.run("demote")  # No kill has ended the promoted role.
-            await self.run("stop")
+        try:
+            cause = await (self._demote_and_stop() if self.local.needs_demotion else self._run_stop_action())
+        except HasysError as error:  # The agent was uninstalled, for example.
+            cause = error.args[0]
         await self.kill()
+        if cause and self.local.needs_demotion and stop_markers.has_marker(str(self.marker)):
+            path = self._requested_marker if self.is_demotion_requested else self.marker
+            raise TemporaryError(suggest_manual_stop(build_stop_error(cause), path))
         self.update_record(manifest="", has_processes=False, is_fenceable=False)
+
+    async def _run_stop_action(self) -> str:
+        """Return why the stop action has failed, or ""."""
+        result = await self.run("stop")
+        return "" if result.code in _NOT_PROMOTED_CODES else result.cause
+
+    async def _demote_and_stop(self) -> str:
+        """Return why the instance may still be promoted, or ""."""
+        await self.run("demote")
+        cause = await self._run_stop_action()
+        return cause if cause and (await self.run("monitor")).code not in _NOT_PROMOTED_CODES else ""
 
     def abandon(self) -> None:
         """Leave the processes running outside the cgroups of hasys, for another cluster manager."""

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from hasys.lab.cluster import address_manifest, group_manifest
+from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests.proofs import proves
@@ -258,3 +259,37 @@ def test_what_only_the_stop_action_releases_is_never_held_by_two_reachable_nodes
 
     cluster.lab.partition(["n2"], ["n1", "w"])
     until(lambda: holders() == ["n1"], 60, "the isolated node to run the stop action by itself")
+
+
+STATEFUL = """---
+apiVersion: hasys/v1
+kind: OcfResource
+metadata: {name: role, group: web}
+spec: {agent: "ocf:heartbeat:Stateful", promotable: true, parameters: {state: /run/role}}
+"""
+
+
+@pytest.mark.deep
+def test_primary_without_processes_is_demoted_before_the_next_one_is_promoted(cluster: Cluster) -> None:
+    def promoted_nodes() -> list[str]:
+        roles = {node: cluster.machine(node).run("sh", "-c", "cat /run/role || true") for node in cluster.nodes}
+        return [node for node, role in roles.items() if role.strip() in ("master", "Promoted")]
+
+    cluster.apply(group_manifest() + STATEFUL)
+    first = cluster.wait_redundant("web", 60)
+    second = next(node for node in cluster.nodes if node != first)
+    cluster.hasys("switchover", "web", timeout=60)
+    assert promoted_nodes() == [second]
+
+    cluster.wait_redundant("web", 60)
+    with suppress(CommandFailed):  # The command gives up on a slow release, and the move continues.
+        cluster.hasys("failover", "web", "--force", "--to", first, "--yes", timeout=60)
+    cluster.wait_running("web", first, 60)
+    assert promoted_nodes() == [first]
+
+    cluster.wait_redundant("web", 60)
+    cluster.lab.partition([first], [second, "w"])
+    cluster.wait_running("web", second, 60)
+    cluster.lab.heal()
+    assert cluster.wait_redundant("web", 60) == second
+    assert promoted_nodes() == [second]
