@@ -34,7 +34,7 @@ def pair(shared_pair: TwoNodeEnv) -> Iterator[TwoNodeEnv]:
 
 
 @proves("safe-2")
-@pytest.mark.parametrize("profile", ["default", pytest.param("fast", marks=pytest.mark.deep)])
+@pytest.mark.parametrize("profile", ["default", pytest.param("fast", marks=pytest.mark.long)])
 def test_active_keeps_serving_without_standby_while_its_processes_restart(lab: Lab, profile: str) -> None:
     """The lease of the ``fast`` profile leaves a new guard no time to spare on a busy machine."""
     own_pair = TwoNodeEnv(lab, profile=profile)
