@@ -49,6 +49,24 @@ class RestartPolicy:
             "application.restart_count", "{count} restart{en_s}", count=self.used, en_s="" if self.used == 1 else "s"
         )
 
+    def describe_restart(self, cause: str) -> str:
+        """Return the message for the restart that :meth:`record_failure` has just allowed."""
+        return msg(
+            "application.restarting",
+            "{cause}; restart {attempt} of {retries}",
+            cause=cause,
+            attempt=self.used,
+            retries=self.retries,
+        )
+
+    def describe_giving_up(self, cause: str) -> str:
+        """Return the message for a failure after which no retry remains."""
+        if not self.retries:
+            return cause
+        return msg(
+            "application.gave_up", "{cause}; gave up after {restarts}", cause=cause, restarts=self.restart_count_text
+        )
+
     def record_failure(self, ran_for: float) -> float | None:
         """Record an exit after ``ran_for`` seconds. Return the delay before a restart, or None if no retries remain.
 
@@ -161,16 +179,11 @@ class SupervisedDriver(Driver):
             delay = self._policy.record_failure(ran_for)
             output_tail = self._service.redact(output_files.tail(self._service.log_file))
             if delay is None:
-                self.set_state(State.FAILED, self._give_up_message(result), exit_code=result.code, output=output_tail)
+                message = self._policy.describe_giving_up(result.cause)
+                self.set_state(State.FAILED, message, exit_code=result.code, output=output_tail)
                 return
             count = self.condition.restarts + 1
-            message = msg(
-                "application.restarting",
-                "{cause}; restart {attempt} of {retries}",
-                cause=result.cause,
-                attempt=self._policy.used,
-                retries=self._policy.retries,
-            )
+            message = self._policy.describe_restart(result.cause)
             self.set_state(State.STARTING, message, restarts=count, exit_code=result.code, output=output_tail)
             self.context.record_event("ResourceRestarted", message)
             await anyio.sleep(delay)
@@ -251,16 +264,6 @@ class SupervisedDriver(Driver):
             if escaped and escaped != self._escaped:
                 self.context.record_event("NotFenceable", escaped)
             self._escaped = escaped
-
-    def _give_up_message(self, result: ServiceExit) -> str:
-        if not self._policy.retries:
-            return result.cause
-        return msg(
-            "application.gave_up",
-            "{cause}; gave up after {restarts}",
-            cause=result.cause,
-            restarts=self._policy.restart_count_text,
-        )
 
 
 def command_fingerprint(message: Message) -> str:

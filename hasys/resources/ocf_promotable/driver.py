@@ -119,17 +119,8 @@ class PromotableDriver(Driver):
         """Wait for the next attempt. Raise ``PermanentError`` if none is left."""
         policy = self._policy
         if (delay := policy.record_failure(ran_for)) is None:
-            restarts = policy.restart_count_text
-            raise PermanentError(
-                msg("application.gave_up", "{cause}; gave up after {restarts}", cause=cause, restarts=restarts)
-            )
-        message = msg(
-            "application.restarting",
-            "{cause}; restart {attempt} of {retries}",
-            cause=cause,
-            attempt=policy.used,
-            retries=policy.retries,
-        )
+            raise PermanentError(policy.describe_giving_up(cause))
+        message = policy.describe_restart(cause)
         self.set_state(State.STARTING, message, restarts=self.condition.restarts + 1)
         self.context.record_event("ResourceRestarted", message)
         await anyio.sleep(delay)

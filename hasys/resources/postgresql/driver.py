@@ -132,24 +132,9 @@ class PostgreSQLDriver(Driver):
                 continue
             delay = self._policy.record_failure(anyio.current_time() - started_at)
             if delay is None:
-                self.set_state(
-                    State.FAILED,
-                    msg(
-                        "application.gave_up",
-                        "{cause}; gave up after {restarts}",
-                        cause=result.cause,
-                        restarts=self._policy.restart_count_text,
-                    ),
-                    exit_code=result.code,
-                )
+                self.set_state(State.FAILED, self._policy.describe_giving_up(result.cause), exit_code=result.code)
                 return
-            message = msg(
-                "application.restarting",
-                "{cause}; restart {attempt} of {retries}",
-                cause=result.cause,
-                attempt=self._policy.used,
-                retries=self._policy.retries,
-            )
+            message = self._policy.describe_restart(result.cause)
             count = self.condition.restarts + 1
             self.set_state(State.STARTING, message, restarts=count, exit_code=result.code)
             self.context.record_event("ResourceRestarted", message)
