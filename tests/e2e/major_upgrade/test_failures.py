@@ -121,6 +121,7 @@ def _enable_logical_decoding(machine: Machine) -> None:
 def test_logical_slots_before_version_17_need_consent() -> None:
     with upgradable_database(OLD, 17, customize=_enable_logical_decoding) as db:
         db.query("select pg_create_logical_replication_slot('feed', 'test_decoding')")
+        db.wait_for_slot_on_standby("feed")
         with pytest.raises(CommandFailed, match=r"feed.*--accept-slot-loss"):
             db.upgrade("--to", "17")
         db.wait_redundant()
@@ -132,6 +133,7 @@ def test_logical_slots_before_version_17_need_consent() -> None:
 def test_logical_consumer_misses_no_change_from_version_17_on() -> None:
     with upgradable_database(17, 18, customize=_enable_logical_decoding) as db:
         db.query("select pg_create_logical_replication_slot('feed', 'test_decoding')")
+        db.wait_for_slot_on_standby("feed")
         earlier, changes = db.rows(), db.cluster.lab.record.data / "changes"
         with pytest.raises(CommandFailed, match=pattern("major_upgrade.idle_slots")):
             db.upgrade("--to", "18")

@@ -193,6 +193,7 @@ def test_rebuild(servers: Servers, page: Reader) -> None:
     as_postgres, bin_dir = "runuser -u postgres --", "/usr/lib/postgresql/15/bin"
     note = n2.run(
         f"cd {DATA}.quarantine/* && {as_postgres} {bin_dir}/pg_ctl -s -D data -l data/server.log start"
+        " && timeout 60 sh -c 'until pg_isready -q -h /tmp -p 55432; do sleep 0.2; done'"
         f" && {as_postgres} psql -At -h /tmp -p 55432 -c 'select note from notes'"
         f" && {as_postgres} {bin_dir}/pg_ctl -s -D data stop"
     )

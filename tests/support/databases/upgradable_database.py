@@ -6,13 +6,14 @@ import json
 import re
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.lab import database
 from hasys.lab.cluster import group_manifest
 from hasys.lab.machine import Machine
+from hasys.lab.shell import LabError, until
 from tests.support.databases import postgresql_versions
 from tests.support.databases.harness import VIP
 from tests.support.lab.environment import lab_or_skip
@@ -83,8 +84,27 @@ class UpgradableDatabase:
         """Start a quarantined database with the commands of its README, and run a statement in it."""
         machine = self.cluster.machine(node)
         start, psql, stop = re.findall(r"^  (/.*)$", machine.run("cat", str(entry / "README")), re.M)
-        script = f'cd "$0" && {start} >/dev/null && {psql} -XAtc "$1" && {stop} >/dev/null'
-        return machine.run(*AS_POSTGRES, "sh", "-ec", script, str(entry), statement, timeout=TIMEOUT_SECONDS).strip()
+
+        def run(command: str) -> str:
+            script = f'cd "$0" && {command}'
+            return machine.run(*AS_POSTGRES, "sh", "-ec", script, str(entry), statement, timeout=TIMEOUT_SECONDS)
+
+        run(f"{start} >/dev/null")
+        # pg_ctl returns while the server still replays its WAL.
+        is_ready = f"{psql.replace('/psql ', '/pg_isready ')} || true"
+        until(lambda: "accepting connections" in run(is_ready), TIMEOUT_SECONDS, "the end of the recovery", every=0.2)
+        return run(f'{psql} -XAtc "$1" && {stop} >/dev/null').strip()
+
+    def wait_for_slot_on_standby(self, name: str) -> None:
+        """Wait until n2 has restarted to load a new logical slot, which would otherwise interrupt an upgrade."""
+
+        def is_loaded() -> bool:
+            with suppress(LabError):  # The server is restarting.
+                return name in run_sql(self.cluster.machine("n2"), "select slot_name from pg_replication_slots").split()
+            return False
+
+        until(is_loaded, TIMEOUT_SECONDS, f"n2 to load the slot {name}", every=0.5)
+        self.wait_redundant()
 
 
 def run_sql(machine: Machine, *statements: str) -> str:
