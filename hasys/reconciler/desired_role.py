@@ -42,8 +42,6 @@ class DesiredState:
 
     The group must not begin to start then, but a start that is in progress continues.
     """
-    may_prepare: bool = True
-    """For HOLD, whether a waiting group may add its addresses, which serve as soon as the node has the grant."""
 
 
 def compute_desired_state(group: pb.Group | None, node: str, override: OverrideStarted | None = None) -> DesiredState:
@@ -74,7 +72,6 @@ def compute_desired_state(group: pb.Group | None, node: str, override: OverrideS
             assignment.attempt,
             assignment.retry_step,
             is_waiting,
-            may_prepare=not group.status.placement_wait,
         )
     if assignment.previous_node == node and assignment.previous_epoch:
         return DesiredState(

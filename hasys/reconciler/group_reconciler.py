@@ -372,7 +372,7 @@ class GroupReconciler:
         self._retry_failed_resources(desired)
         delay: float | None = None
         if desired.should_run and not self._is_restarting:
-            delay = await self._start_ready_resources(is_waiting=desired.is_waiting, may_prepare=desired.may_prepare)
+            delay = await self._start_ready_resources(is_waiting=desired.is_waiting)
         else:
             await self._farm_readiness.mark_not_ready()
             self._stop_next_resources(force=False)
@@ -526,7 +526,7 @@ class GroupReconciler:
             else:
                 runner.start()
 
-    async def _start_ready_resources(self, *, is_waiting: bool, may_prepare: bool) -> float | None:
+    async def _start_ready_resources(self, *, is_waiting: bool) -> float | None:
         """Start the resources that may start now.
 
         If ``is_waiting`` is set, nothing starts unless the group has already begun to start.
@@ -539,7 +539,7 @@ class GroupReconciler:
             for runner in self._runners.values():
                 runner.warm_up()
             async with anyio.create_task_group() as tasks:  # Concurrently, so that addresses are added in one call.
-                for runner in self._runners.values() if may_prepare else ():
+                for runner in () if is_waiting else self._runners.values():  # An address serves once it is granted.
                     if not (runner.resource.spec.after or runner.prepared or runner.started or runner.stopping):
                         tasks.start_soon(runner.prepare)
             if is_waiting or not await guard.request_permit(self.name, self._epoch):

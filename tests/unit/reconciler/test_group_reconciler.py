@@ -69,10 +69,11 @@ async def test_permit_is_acted_on_without_delay(tmp_path: Path) -> None:
 
 
 @proves("K4")
-async def test_address_is_not_added_while_a_placement_rule_delays_the_start(tmp_path: Path) -> None:
+@pytest.mark.parametrize("field", ["placement_wait", "waits"])
+async def test_address_is_not_added_while_a_rule_or_a_dependency_delays_the_start(tmp_path: Path, field: str) -> None:
     async with running_agent(tmp_path) as agent:
         waiting = group()
-        waiting.status.placement_wait = "waiting for batch to stop on n1"
+        setattr(waiting.status, field, "batch")
         agent.put(waiting, vip(), app())
         agent.permit("web", 1)
         await settle(3)
