@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from hasys.api.client.impersonation import REQUESTER_VARIABLE
+from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
@@ -213,6 +214,17 @@ async def _start_override(
 ) -> str:
     """Start the override with a new epoch, wait until the group is permitted, and return the message for the user."""
     group = _load_cached_group(request, config)
+    if (phase := adoption_phase(group)) is not None and not phase.is_managed:
+        raise Refused(
+            msg(
+                "local_override.handover",
+                "{group} is in the phase {phase} of a handover between {product} and hasys, in which hasys starts "
+                "nothing; bring the missing nodes back, or see 'hasys docs migration'",
+                group=request.group,
+                phase=phase.value,
+                product=group.status.adoption.product,
+            )
+        )
     epoch = max(group.status.assignment.epoch, group.status.assignment.previous_epoch) + 1
     permitted_groups = {g["group"] for g in (await guard.status())["groups"] if g["permitted"]}
     is_farm = group.spec.mode == pb.GroupSpec.Farm

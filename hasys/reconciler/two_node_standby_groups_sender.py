@@ -13,6 +13,7 @@ from hasys.api.schema.kinds import Resource
 from hasys.api.schema.post_lease_stop_time import can_outlive_lease, unmount_deadline, watchdog_deadline
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.guard.protocol import StandbyGroup
+from hasys.model.adoption import AdoptionPhase
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
@@ -120,7 +121,8 @@ def takeover_epoch(group: pb.Group, node: str) -> int:
     """
     assignment, spec = group.status.assignment, group.spec
     is_automatic = spec.failover.mode == pb.Failover.Auto and not group.status.paused
-    is_managed = (phase := adoption_phase(group)) is None or phase.is_managed
+    # In the phase Starting, the Active may already be in the next one, after which no fence covers the service.
+    is_managed = adoption_phase(group) in (None, AdoptionPhase.STOPPING, AdoptionPhase.ADOPTED)
     should_run = is_managed and not (assignment.stopped or group.metadata.HasField("deleting"))
     is_standby = any(candidate.name == node for candidate in spec.nodes) and assignment.node not in ("", node)
     return max(assignment.epoch, assignment.previous_epoch) + 1 if is_automatic and should_run and is_standby else 0

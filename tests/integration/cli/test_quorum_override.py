@@ -157,3 +157,16 @@ async def test_override_is_refused_for_a_database_that_cannot_be_promoted(monkey
     with pytest.raises(Refused, match=pattern("local_override.database_needs_majority", group="db")):
         await quorum_override._start_override(request, cast("GuardClient", guard), config)
     assert guard.overridden == []
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("phase", ["Pausing", "TakingOver", "Detaching", "Resuming", "Reverted"])
+async def test_override_is_refused_for_a_group_that_another_manager_may_run(
+    phase: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    group = pb.Group(status=pb.GroupStatus(adoption=pb.Adoption(product="keepalived", phase=phase)))
+    monkeypatch.setattr(quorum_override, "_load_cached_group", lambda request, config: group)
+    guard, request = FakeFarmGuard(), quorum_override.OverrideRequest("web", "n1", True, "", True, 1.0)
+    with pytest.raises(Refused, match=pattern("local_override.handover", group="web")):
+        await quorum_override._start_override(request, cast("GuardClient", guard), cast("NodeConfig", None))
+    assert guard.overridden == []

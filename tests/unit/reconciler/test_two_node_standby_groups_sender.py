@@ -17,6 +17,7 @@ from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource
 from hasys.guard.client import FenceReport, GuardUnavailable, OverrideReport
 from hasys.guard.protocol import StandbyGroup
+from hasys.model.adoption import AdoptionPhase
 from hasys.reconciler.guard_report_forwarder import GuardReporter
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.persistent_object_cache import DiskCache
@@ -86,6 +87,13 @@ def test_earlier_failure_on_this_node_does_not_prevent_a_takeover() -> None:
     web = group_on_n2()
     web.status.failures[NODE].epoch = 3
     assert takeover_epoch(web, NODE) == 5
+
+
+@pytest.mark.parametrize("phase", AdoptionPhase)
+def test_no_takeover_while_the_active_may_be_handing_the_group_to_another_manager(phase: AdoptionPhase) -> None:
+    web = group_on_n2()
+    web.status.adoption.phase = phase.value
+    assert bool(takeover_epoch(web, NODE)) == (phase in ("Stopping", "Adopted"))
 
 
 def test_takeover_epoch_exceeds_every_known_epoch() -> None:
