@@ -49,8 +49,10 @@ async def begin_reversal(cluster: Client, adoption_id: str, *, dry_run: bool) ->
     return await cluster.call(path, request, pb.Adoption, CALL_TIMEOUT_SECONDS, changes=not dry_run)
 
 
-async def wait_until_final(cluster: Client, adoption_id: str, timeout: float, report: ProgressCallback) -> pb.Adoption:
-    """Report each phase, and return the record once it is ``Adopted`` or ``Reverted``."""
+async def wait_until_final(
+    cluster: Client, known: pb.Adoption, timeout: float, report: ProgressCallback
+) -> pb.Adoption:
+    """Report each phase after the ``known`` record, and return the record once it is ``Adopted`` or ``Reverted``."""
     latest = pb.Adoption()
 
     async def follow() -> pb.Adoption:
@@ -58,7 +60,7 @@ async def wait_until_final(cluster: Client, adoption_id: str, timeout: float, re
         async for response in cluster.watch(["Group"]):
             for change in response.changes:
                 record = change.object.group.status.adoption
-                if record.id != adoption_id:
+                if record.id != known.id or record.attempt < known.attempt:  # A watch can lag behind the leader.
                     continue
                 if AdoptionPhase(record.phase).is_final:
                     return record
@@ -93,11 +95,16 @@ def _describe_phase(phase: AdoptionPhase, product: str) -> str:
 
 
 async def delete_reverted_objects(cluster: Client, adoption_id: str, timeout: float) -> None:
-    """Delete the groups and the Fencing objects that a reverted adoption created. The service is not affected."""
-    groups = groups_by_adoption(await list_groups(cluster)).get(adoption_id, [])
+    """Delete the groups that a reverted adoption created. The service is not affected.
+
+    Its Fencing objects are deleted too, unless other groups remain, which they also protect.
+    """
+    all_groups = await list_groups(cluster)
+    groups = groups_by_adoption(all_groups).get(adoption_id, [])
     if not groups:
         return
-    fencings = [obj.fencing.metadata for obj in (await cluster.list("Fencing")).objects]
+    has_other_groups = len(all_groups) > len(groups)
+    fencings = [] if has_other_groups else [obj.fencing.metadata for obj in (await cluster.list("Fencing")).objects]
     refs = [Ref("Fencing", "", fencing.name) for fencing in fencings if fencing.created == groups[0].metadata.created]
     await _delete_in_any_order(cluster, [*refs, *(Ref("Group", "", group.metadata.name) for group in groups)], timeout)
 

@@ -13,6 +13,7 @@ from hasys.api.schema.adoption_records import (
     write_progress,
 )
 from hasys.api.schema.errors import Fault, Invalid
+from hasys.api.schema.group_placement import named_groups
 from hasys.api.schema.kinds import KINDS, ref_of, unwrap_resource, wrap
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import event_time
@@ -23,6 +24,7 @@ from hasys.model import cluster_level, event_catalog
 from hasys.model.adoption import PRODUCT_NAMES, AdoptionPhase, AdoptionProgress
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Conflict, NotFound, Refused
+from hasys.model.farm_names import farm_of
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.placement_records import NodeState, Phase
 from hasys.placement.decision import Event
@@ -56,7 +58,7 @@ class AdoptionsService:
                 raise Invalid((), msg("adoption.invalid_request", "an adoption needs a product, a new ID and a group"))
             if faults := list(self._check_objects(request.objects, planned)):
                 raise Invalid(faults)
-            self._require_ready(participants)
+            self._require_ready(participants, set(planned.holders.values()))
         record = pb.Adoption(
             product=planned.product, id=planned.id, since=event_time(), nodes=planned.nodes, settings=planned.settings,
             holders={group.metadata.name: planned.holders.get(group.metadata.name, "") for group in groups},
@@ -68,7 +70,7 @@ class AdoptionsService:
     def _check_objects(self, objects: Iterable[pb.Object], planned: pb.Adoption) -> Iterator[Fault]:
         for obj in filter(lambda obj: obj.WhichOneof("kind"), objects):  # Validation reports an empty object.
             ref = ref_of(obj)
-            if ref.kind != "Fencing" and self._machine.get(ref) is not None:
+            if self._machine.get(ref) is not None:
                 yield Fault(ref, "", msg("adoption.object_exists", "exists already: an adoption only creates objects"))
             elif ref.kind in KINDS and KINDS[ref.kind].grouped and ref.group not in planned.holders:
                 yield Fault(ref, "", msg("adoption.foreign_group", "does not belong to a group of the adoption"))
@@ -77,7 +79,7 @@ class AdoptionsService:
             elif ref.kind == "Group" and planned.holders.get(ref.name) not in [n.name for n in obj.group.spec.nodes]:
                 yield Fault(ref, "spec.nodes", msg("adoption.no_holder", "must include the node that runs the group"))
 
-    def _require_ready(self, names: Iterable[str]) -> None:
+    def _require_ready(self, names: Iterable[str], holders: set[str]) -> None:
         for name in names:
             node = self._machine.node(name)
             is_ready = node is not None and node.status.state == NodeState.READY and not node.status.maintenance
@@ -86,6 +88,14 @@ class AdoptionsService:
                     msg(
                         "adoption.node_not_ready",
                         "{node} must be a Ready member that can run groups, and not be in maintenance mode",
+                        node=name,
+                    )
+                )
+            if node.spec.drained and name in holders:
+                raise Refused(
+                    msg(
+                        "adoption.holder_drained",
+                        "{node} is drained, so hasys would move the service away at once; run 'hasys undrain {node}'",
                         node=name,
                     )
                 )
@@ -130,6 +140,11 @@ class AdoptionsService:
                 product=record.product,
                 names=", ".join(record.nodes),
             )
+        return self._find_later_addition(group)
+
+    def _find_later_addition(self, group: pb.Group) -> str:
+        """Return why something that was added after the adoption would be left without a manager or a dependency."""
+        name, record = group.metadata.name, group.status.adoption
         for ref, obj in sorted(self._machine.members_of(name).items()):
             if (resource := unwrap_resource(obj)) is not None and not was_adopted_with(group, resource.metadata):
                 return msg(
@@ -139,7 +154,24 @@ class AdoptionsService:
                     group=name,
                     product=record.product,
                 )
+        adopted = {other.metadata.name for other in self._adoptions()[record.id]}
+        if dependents := sorted(set(self._find_dependents(name)) - adopted):
+            return msg(
+                "adoption.has_dependents",
+                "hasys would consider {group} stopped, but the needs, placement or monitors of {names} refer to it; "
+                "remove those references first",
+                group=name,
+                names=", ".join(dependents),
+            )
         return ""
+
+    def _find_dependents(self, name: str) -> Iterator[str]:
+        for group in (obj.group for obj in self._machine.list("Group")):
+            if name in (*group.spec.needs, *named_groups(group.spec).values()):
+                yield farm_of(group.metadata.name)
+        for monitor in (obj.monitor for obj in self._machine.list("Monitor")):
+            if name in (monitor.spec.group.name, monitor.spec.copy.group):
+                yield farm_of(monitor.metadata.group)
 
     async def report(self, request: api_pb2.ReportAdoptionRequest, call: CallContext) -> api_pb2.ReportAdoptionResponse:
         """Record a node's step, and begin the next phase if the current one is complete."""
@@ -166,6 +198,8 @@ class AdoptionsService:
                 failure = concat(report.node, ": ", error)
             else:
                 set_prose(record, obstacle=concat(report.node, ": ", error))
+        if progress.phase is AdoptionPhase.STARTING:  # An apply may have been checked just before the reversal began.
+            failure = failure or next(filter(None, map(self._find_later_addition, groups)), "")
         if progress.can_abort and (failure := failure or _find_reason_to_abort(groups, progress, lost)):
             set_prose(record, failure=failure)
             _set_progress(record, progress.aborted())

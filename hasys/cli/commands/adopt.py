@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 import click
 
+from hasys.adoption.cluster_review import review_plan
 from hasys.adoption.product import AdoptionPlan, Inspection
 from hasys.adoption.registry import load_product
 from hasys.api.schema.manifest import load
@@ -107,7 +108,11 @@ def _inspect(product: str, node: str, config: str, unit: str) -> AdoptionPlan:
         return result.exit_code, result.output
 
     inspection = Inspection(node, addresses(of_witnesses=False), addresses(of_witnesses=True), run_on, config, unit)
-    return load_product(product).inspect(inspection)
+    plan = load_product(product).inspect(inspection)
+    policy = run_with_client(lambda cluster: cluster.status()).cluster.policy
+    fencings = [obj.fencing.metadata.name for obj in run_with_client(lambda cluster: cluster.list("Fencing")).objects]
+    review_plan(plan, policy, {member.metadata.name: member.spec.site for member in nodes}, fencings)
+    return plan
 
 
 def _adopt(product: str, plan: AdoptionPlan, *, dry_run: bool, yes: bool, timeout: float) -> None:
@@ -194,8 +199,8 @@ def _revert(record: pb.Adoption, *, dry_run: bool, yes: bool, timeout: float) ->
         if not (dry_run or yes):
             confirm(default=False)
         if not dry_run:
-            run_with_client(lambda cluster: workflow.begin_reversal(cluster, record.id, dry_run=False))
-            record = _wait(record, timeout)
+            begun = run_with_client(lambda cluster: workflow.begin_reversal(cluster, record.id, dry_run=False))
+            record = _wait(begun, timeout)
     if dry_run:
         return
     if record.phase == AdoptionPhase.ADOPTED:
@@ -232,7 +237,7 @@ def _print_reversal_plan(record: pb.Adoption) -> None:
 
 
 def _wait(record: pb.Adoption, timeout: float) -> pb.Adoption:
-    return run_with_client(lambda cluster: workflow.wait_until_final(cluster, record.id, timeout, print_message))
+    return run_with_client(lambda cluster: workflow.wait_until_final(cluster, record, timeout, print_message))
 
 
 def _delete_groups(record: pb.Adoption, timeout: float) -> None:

@@ -149,6 +149,43 @@ async def test_reversal_is_refused_while_a_group_has_a_resource_that_the_other_m
         await handover.revert()
 
 
+async def test_reversal_is_abandoned_if_a_resource_was_added_just_as_it_began(handover):
+    await handover.adopt()
+    await handover.revert()
+    handover.writer.write(store_pb2.Mutation(put_spec=delay("later")))
+    await handover.report("n1")
+    assert (handover.record.phase, has_message(handover.record.failure, "adoption.resource_added")) == (
+        "Stopping",
+        True,
+    )
+
+
+@pytest.mark.parametrize("reference", ["needs", "placement", "monitor"])
+async def test_reversal_is_refused_while_a_group_that_stays_refers_to_an_adopted_one(handover, reference):
+    await handover.adopt()
+    api, batch = group("api", *NODES), group("batch", *NODES)
+    api.group.spec.needs.append("web")  # This one is handed back too.
+    objects = [api, batch]
+    if reference == "needs":
+        batch.group.spec.needs.append("web")
+    elif reference == "placement":
+        batch.group.spec.placement.with_group = "web"
+    else:
+        objects.append(pb.Object(monitor=pb.Monitor(metadata=pb.Metadata(name="watch", group="batch"))))
+        objects[-1].monitor.spec.group.name = "web"
+    await handover.admin.apply(objects)
+    with pytest.raises(Refused, match=pattern("adoption.has_dependents", group="web", names="batch")):
+        await handover.revert()
+
+
+async def test_holder_must_not_be_drained_because_the_group_would_leave_it(handover):
+    node = pb.Object(node=handover.cluster.machine.node("n1"))
+    node.node.spec.drained = True
+    handover.writer.write(store_pb2.Mutation(put_spec=node))
+    with pytest.raises(Refused, match=pattern("adoption.holder_drained", node="n1")):
+        await handover.begin()
+
+
 async def test_adoption_needs_new_groups_their_holder_and_ready_nodes(handover):
     with pytest.raises(Invalid, match=pattern("adoption.no_holder")):
         await handover.begin("n3")
