@@ -5,10 +5,12 @@ A unit is kept off by a drop-in and is not disabled, so a reversal restores exac
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from hasys.adoption import commands
+from hasys.adoption.product import Inspection
 from hasys.linux import cgroup
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -26,6 +28,12 @@ ConditionPathExists=!{path}
 Restart=no
 KillMode=process
 RuntimeDirectoryPreserve=yes
+"""
+_NO_STOP_COMMANDS = "ExecStop=\nExecStopPost=\n"
+_LIST_BOUND_UNITS = """\
+for unit in $(systemctl show --value --property=BoundBy -- "$@"); do
+  if systemctl --quiet is-active -- "$unit"; then echo "$unit"; fi
+done
 """
 
 
@@ -46,12 +54,30 @@ def processes(unit: str) -> list[int]:
     return cgroup.processes(f"{root}{path}") if path and root is not None else []
 
 
-def block(unit: str, product: str) -> None:
-    """Keep the unit from starting again, also at boot. A stop then signals only its main process."""
+def find_bound_units(inspection: Inspection, nodes: Iterable[str], killed: Sequence[str]) -> Iterator[str]:
+    """Yield an obstacle for each active unit that systemd would stop when one of the ``killed`` units ends."""
+    for node in nodes:
+        status, output = inspection.run_on(node, ["sh", "-c", _LIST_BOUND_UNITS, "sh", *killed])
+        for unit in sorted(set(output.split()) - set(killed)) if status == 0 else ():
+            yield msg(
+                "adoption.bound_unit",
+                "{unit} on {node} would stop together with {names}; remove its BindsTo= setting",
+                unit=unit,
+                node=node,
+                names=", ".join(killed),
+            )
+
+
+def block(unit: str, product: str, *, runs_stop_commands: bool = False) -> None:
+    """Keep the unit from starting again, also at boot. A stop then signals only its main process.
+
+    By default, the unit's stop commands no longer run either, because they often remove an address or stop the service.
+    """
     path = _drop_in_path(unit)
+    text = _DROP_IN.format(product=product, path=path) + ("" if runs_stop_commands else _NO_STOP_COMMANDS)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        replace_file(path, _DROP_IN.format(product=product, path=path).encode(), mode=0o644)
+        replace_file(path, text.encode(), mode=0o644)
     except OSError as error:
         raise cannot_change(path, error) from None
     commands.run(["systemctl", "daemon-reload"])

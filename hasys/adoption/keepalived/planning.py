@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from hasys.adoption import units
 from hasys.adoption.keepalived.installation import (
     DEFAULT_UNIT,
     Installation,
@@ -125,7 +126,9 @@ def build_plan(inspection: Inspection) -> AdoptionPlan:
             states[member] = state
     # Explicit priorities keep the importer from guessing them.
     result = installation.translate([f"{node}={_DEFAULT_PRIORITY}" for node in states])
-    return combine_states(result, states, inspection.node, unit)
+    plan = combine_states(result, states, inspection.node, unit)
+    plan.obstacles += units.find_bound_units(inspection, plan.nodes, [unit])
+    return plan
 
 
 def _fetch_node_state(inspection: Inspection, member: str) -> NodeState | None:
