@@ -65,6 +65,19 @@ class Cib:
         sets = [s for s in self.root.iterfind(_PROPERTY_SETS) if s.find(f"nvpair[@name='{MAINTENANCE}']") is not None]
         return len(sets) > 1 or any(element.find("rule") is not None for element in sets)
 
+    @property
+    def has_fencing(self) -> bool:
+        return is_true(self.get_property("stonith-enabled") or "true")
+
+    def find_drbd_resources(self) -> list[str]:
+        """Return the primitives that control DRBD or use one of its devices."""
+        return [
+            primitive.attrib["id"]
+            for primitive in self.root.iterfind("configuration/resources//primitive")
+            if primitive.get("type", "").startswith("drbd")
+            or any("/dev/drbd" in pair.get("value", "") for pair in primitive.iterfind("instance_attributes/nvpair"))
+        ]
+
     def render_pause(self) -> str:
         """Return the change to ``crm_config`` that turns the maintenance mode on and adds the marker, atomically."""
         set_id, pair_id = _MAIN_SET, f"{_MAIN_SET}-{MAINTENANCE}"

@@ -15,6 +15,7 @@ from hasys.adoption.pacemaker.settings import Settings
 from hasys.adoption.pacemaker.tools import PacemakerTools
 from hasys.adoption.product import AdoptionPlan, Inspection
 from hasys.importing.pacemaker import translate
+from hasys.importing.pacemaker.installed_agents import read_installed_agent
 from hasys.importing.pacemaker.report import PacemakerImport
 from hasys.importing.result import ImportResult
 from hasys.model.coded_messages import msg
@@ -94,12 +95,14 @@ def inspect_cluster(inspection: Inspection, tools: PacemakerTools) -> AdoptionPl
         units={member: [unit for unit in STACK if unit in machine.units] for member, machine in machines.items()},
     )
     changes = _describe_changes(result)
+    result.discard_notes("pacemaker_import.stop_first", "pacemaker_import.quorum")  # The plan is more specific.
     return AdoptionPlan(_without_secret_notes(result), holders, sorted(names), settings.encode(), changes, found)
 
 
 def translate_cib(cib: Cib, names: dict[str, str]) -> PacemakerImport:
     """Translate a CIB. ``names`` has Pacemaker's name for each member."""
-    return translate(cib.to_xml(), renamed={name: member for member, name in names.items()})
+    renamed = {name: member for member, name in names.items()}
+    return translate(cib.to_xml(), renamed=renamed, read_agent=read_installed_agent)
 
 
 def _describe_machines(inspection: Inspection, status: ClusterStatus) -> dict[str, _Machine]:

@@ -77,6 +77,15 @@ def find_in_cluster(cib: Cib, status: ClusterStatus) -> Iterator[str]:
             "pacemaker_adoption.sbd",
             "SBD is in use, and may reset a node on which Corosync stops; turn SBD off first, or use 'hasys import'",
         )
+    if (
+        names := cib.find_drbd_resources()
+    ):  # Its fence handlers need Pacemaker to keep an outdated replica from serving.
+        yield msg(
+            "pacemaker_adoption.drbd",
+            "DRBD ({names}) cannot be taken over in place, but keeps its data in a maintenance window; see "
+            "'Migrate DRBD' in 'hasys docs migrate-from-pacemaker'",
+            names=", ".join(names),
+        )
     for name in dict.fromkeys(r.id for r in status.resources if r.agent.rpartition(":")[2] in _COROSYNC_CLIENTS):
         yield msg(
             "pacemaker_adoption.needs_corosync",

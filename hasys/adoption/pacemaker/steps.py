@@ -70,7 +70,7 @@ class Pacemaker(Product):
             self._tools.enter_maintenance(cib)  # Otherwise the shutdown would stop the service.
         _set_unit_overrides(step, ())
         for unit in stack:
-            units.block(unit, "pacemaker")
+            units.block(unit, "pacemaker", runs_stop_commands=True)
         for unit in reversed(stack):
             commands.run(["systemctl", "stop", "--", unit], timeout=WAIT_SECONDS)
 
@@ -97,9 +97,24 @@ class Pacemaker(Product):
         # A node that has just started has an outdated CIB until it joins the others, which may have resumed already.
         _wait(lambda: self._explain_no_quorum() if self._tools.read_cib().has_marker else "")
         _set_unit_overrides(step, step.held_groups)
-        if self._tools.read_cib().has_marker:
+        if (cib := self._tools.read_cib()).has_marker:
+            if cib.is_in_maintenance and not cib.has_fencing:
+                self._require_holders_online(step, settings)
             self._correct_view(step, settings)
             self._tools.leave_maintenance(settings.maintenance)
+
+    def _require_holders_online(self, step: Step, settings: Settings) -> None:
+        """Raise ``Refused`` if a holder may be cut off. Its Pacemaker is paused, and would not stop the service."""
+        status = self._tools.read_status()
+        if offline := sorted(name for name in _holders(step, settings).values() if not _is_online(status, name)):
+            raise Refused(
+                msg(
+                    "pacemaker_adoption.holder_unreachable",
+                    "{node} is offline and may still run the service, and Pacemaker has no fencing; if that node is "
+                    "powered off, run 'crm_attribute --name maintenance-mode --delete'",
+                    node=offline[0],
+                )
+            )
 
     def _start_stack(self, step: Step, settings: Settings) -> None:
         stack = settings.units[step.node]

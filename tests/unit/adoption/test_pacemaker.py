@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.adoption import commands, units
-from hasys.adoption.pacemaker import steps
+from hasys.adoption.pacemaker import inspection, steps
 from hasys.adoption.pacemaker.cib import Action, Cib, ClusterStatus, parse_actions
 from hasys.adoption.pacemaker.steps import Pacemaker
 from hasys.adoption.pacemaker.tools import PacemakerTools
@@ -149,9 +149,10 @@ def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> FakeCluster:
     monkeypatch.setattr(steps, "time", SimpleNamespace(monotonic=lambda: fake.now, sleep=fake.sleep))
     monkeypatch.setattr(steps, "RUNTIME_UNIT_DIR", tmp_path)
     monkeypatch.setattr(report, "SECRET_DIRECTORY", str(tmp_path))
+    monkeypatch.setattr(inspection, "read_installed_agent", lambda _: None)
     monkeypatch.setattr(commands, "run", fake.systemctl)
     monkeypatch.setattr(units, "is_active", lambda _: fake.is_running)
-    monkeypatch.setattr(units, "block", lambda unit, _: fake.log.append(f"block {unit}"))
+    monkeypatch.setattr(units, "block", lambda unit, _, **__: fake.log.append(f"block {unit}"))
     monkeypatch.setattr(units, "unblock", lambda _: None)
     return fake
 
@@ -171,6 +172,36 @@ def test_init_script_that_systemd_runs_becomes_its_unit(cluster: FakeCluster) ->
     cluster.agents["web"] = "lsb:web"
     cluster.node_facts["n1"] += "running web\n"
     assert specs(cluster.plan())["web"]["unit"] == "web.service"
+
+
+def test_parameter_that_the_agent_never_reads_is_left_out(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(inspection, "read_installed_agent", lambda _: "$OCF_RESKEY_pgdata")
+    cluster.parameters["db"]["obsolete"] = "1"
+    plan = cluster.plan()
+    assert (specs(plan)["db"]["parameters"], plan.obstacles) == ({"pgdata": "/srv/db"}, [])
+
+
+def test_plan_does_not_advise_to_stop_pacemaker_first(cluster: FakeCluster) -> None:
+    assert not has_message("\n".join(cluster.plan().result.notes), "pacemaker_import.stop_first")
+
+
+@pytest.mark.parametrize("is_drbd_a_resource", [True, False])
+def test_database_on_drbd_is_refused_with_one_reason(cluster: FakeCluster, is_drbd_a_resource: bool) -> None:
+    cluster.agents = {"fs": "ocf:heartbeat:Filesystem", **cluster.agents}
+    cluster.parameters["fs"] = {"device": "/dev/drbd0", "directory": "/srv", "fstype": "ext4"}
+    cluster.seen_on["fs"] = [ALPHA]
+    if is_drbd_a_resource:  # Otherwise DRBD 9 promotes the device when it is mounted.
+        drbd = primitive("r0", "ocf:linbit:drbd", drbd_resource="r0")
+        meta = '<meta_attributes id="m"><nvpair id="p" name="promotable" value="true"/></meta_attributes>'
+        cluster.other_resources, cluster.seen_on["r0"] = f'<clone id="c">{drbd}{meta}</clone>', [ALPHA, BETA]
+        cluster.constraints = (
+            '<rsc_colocation id="w" rsc="shop" with-rsc="c" with-rsc-role="Promoted" score="INFINITY"/>'
+            '<rsc_order id="o" first="c" first-action="promote" then="shop" then-action="start"/>'
+        )
+    [obstacle] = cluster.plan().obstacles
+    assert has_message(obstacle, "pacemaker_adoption.drbd")
 
 
 def add_resource(cluster: FakeCluster, name: str, xml: str) -> None:
@@ -324,6 +355,19 @@ def test_pacemaker_without_quorum_stays_paused_because_it_would_stop_the_service
     with pytest.raises(Refused, match=pattern("pacemaker_adoption.no_quorum")):
         Pacemaker(cluster).resume(step)
     assert "resume" not in cluster.log
+
+
+@pytest.mark.parametrize("has_fencing", [True, False])
+def test_pacemaker_is_resumed_without_the_holder_only_if_it_can_fence(cluster: FakeCluster, has_fencing: bool) -> None:
+    step = replace(cluster.adopt(), holders={"shop": "n2"})
+    cluster.online[BETA], cluster.properties["stonith-enabled"] = 'online="false"', str(has_fencing)
+    if not has_fencing:
+        with pytest.raises(Refused, match=pattern("pacemaker_adoption.holder_unreachable", node=BETA)):
+            Pacemaker(cluster).resume(step)
+        assert "resume" not in cluster.log
+        cluster.properties["maintenance-mode"] = "false"  # The administrator has powered the node off.
+    Pacemaker(cluster).resume(step)
+    assert not cluster.read_cib().has_marker
 
 
 def test_unit_has_the_drop_in_of_pacemaker_only_under_pacemaker(cluster: FakeCluster, tmp_path: Path) -> None:
