@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import urlsplit
 
+from hasys.adoption import units
 from hasys.adoption.patroni import plan
 from hasys.adoption.patroni.installation import Installation, find_active_units, lookup, read_installation
 from hasys.adoption.patroni.plan import LiveCluster, Member, StepSettings
@@ -61,6 +62,7 @@ def inspect(inspection: Inspection) -> AdoptionPlan:
         adoption.result.add_object("VirtualIP", f"{group[:56]}-ip", spec, group)
     adoption.holders = {group: nodes[0]}
     adoption.obstacles += _find_unit_obstacles(inspection, installation, nodes)
+    adoption.obstacles += units.find_bound_units(inspection, nodes, [installation.unit, *(m.unit for m in managers)])
     adoption.changes = list(plan.describe_changes(cluster, installation.unit, managers, values))
     adoption.settings = StepSettings(
         installation.unit,
@@ -163,12 +165,6 @@ def _read_values(cluster: PostgresCluster) -> dict[str, str]:
 
 
 def _find_unit_obstacles(inspection: Inspection, installation: Installation, nodes: Sequence[str]) -> Iterator[str]:
-    if "pg_ctl" in installation.stop_commands:
-        yield msg(
-            "adopt_patroni.unit_stops_server",
-            "{unit} stops PostgreSQL when it ends; remove that command from the unit",
-            unit=installation.unit,
-        )
     for node in nodes:
         if node != inspection.node and inspection.run_on(node, ["systemctl", "is-active", "--", installation.unit])[0]:
             yield msg(

@@ -62,7 +62,6 @@ class Installation:
     config: Mapping[str, Any]
     text: str
     """The configuration as YAML. It is the user's own file if that has all settings."""
-    stop_commands: str
 
     @property
     def data(self) -> Path:
@@ -98,7 +97,7 @@ def find_active_units(pattern: str) -> list[str]:
 
 def read_unit(unit: str) -> tuple[dict[str, str], Mapping[str, str]]:
     """Return the properties of a unit that describe its commands, and its environment."""
-    names = "ExecStart,ExecStop,ExecStopPost,Environment,EnvironmentFiles,User,WorkingDirectory"
+    names = "ExecStart,Environment,EnvironmentFiles,User,WorkingDirectory"
     output = commands.run(["systemctl", "show", f"--property={names}", "--", unit])[1]
     pairs = [(name, value) for name, _, value in (line.partition("=") for line in output.splitlines())]
     environment = read_environment(pairs)
@@ -136,7 +135,6 @@ def read_installation(unit: str, config_path: str = "") -> Installation:
         environment=environment,
         config=config,
         text=texts[0] if len(texts) == 1 and not overrides else yaml.safe_dump(config, sort_keys=False),
-        stop_commands=properties.get("ExecStop", "") + properties.get("ExecStopPost", ""),
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
@@ -16,6 +16,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.resources.postgresql.handover import pin
 from hasys.resources.postgresql.handover.state import Handover
+from hasys.resources.postgresql.slots.slot import ARCHIVE_SLOT, MEMBER_PREFIX
 
 DEFAULT_MAX_LAG = 1 << 20
 """Patroni's default for ``maximum_lag_on_failover``, in bytes."""
@@ -72,6 +73,12 @@ def find_obstacles(cluster: LiveCluster) -> Iterator[str]:
     """Yield the reasons why the cluster cannot be taken over in place."""
     if is_on(cluster.dynamic.get("pause")):
         yield msg("adopt_patroni.paused", "Patroni is paused; finish that work, and run 'patronictl resume'")
+    if not cluster.dynamic.keys() - {"pause"}:  # The leader replaces an empty configuration with the previous one.
+        yield msg(
+            "adopt_patroni.empty_config",
+            "Patroni's dynamic configuration is empty, so it could never be resumed; run "
+            "'patronictl edit-config --set ttl=30'",
+        )
     if cluster.has_scheduled_switchover:
         yield msg("adopt_patroni.scheduled", "a switchover is scheduled; cancel it with 'patronictl flush'")
     if not any(member.is_leader for member in cluster.members):
@@ -178,6 +185,20 @@ def build_handover(config: Mapping[str, Any], dynamic: Mapping[str, Any], names:
         member_names=dict(names),
         member_slots=slots,
         permanent_slots=sorted(set(dynamic.get("slots") or ()) - set(slots.values())),
+    )
+
+
+def find_unknown_slots(is_logical: Mapping[str, bool], dynamic: Mapping[str, Any], members: Iterable[str]) -> list[str]:
+    """Return the user's slots that Patroni would drop. ``is_logical`` has an entry for each slot of the primary."""
+    known = {ARCHIVE_SLOT, *(dynamic.get("slots") or ()), *map(_slot_name, members)}
+
+    def is_ignored(name: str) -> bool:
+        kind = "logical" if is_logical[name] else "physical"
+        matchers = dynamic.get("ignore_slots") or ()
+        return any(lookup(m, "name") in (None, name) and lookup(m, "type") in (None, kind) for m in matchers)
+
+    return sorted(
+        name for name in is_logical.keys() - known if not (name.startswith(MEMBER_PREFIX) or is_ignored(name))
     )
 
 

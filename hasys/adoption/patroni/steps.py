@@ -11,12 +11,13 @@ from pathlib import Path
 from typing import Any
 
 from hasys.adoption import commands, units
-from hasys.adoption.patroni import plan
+from hasys.adoption.patroni import plan, vip_manager
 from hasys.adoption.patroni.inspection import inspect, locate_server
 from hasys.adoption.patroni.installation import is_on, read_installation
 from hasys.adoption.patroni.plan import StepSettings
 from hasys.adoption.patroni.rest_api import RestApi
 from hasys.adoption.product import AdoptionPlan, Inspection, Product, Step
+from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.resources.postgresql.atomic_file_io import read_file
@@ -24,6 +25,7 @@ from hasys.resources.postgresql.handover.state import Handover, read_handover, r
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, find_cluster
 from hasys.resources.postgresql.server import find_postmasters
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
+from hasys.resources.postgresql.slots import files as slot_files
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.1
@@ -126,6 +128,9 @@ class _LocalMember:
     def start(self) -> None:
         self._server = locate_server(self._installation, self._spec.cluster)
         dynamic = self._installation.read_dynamic_config()
+        if self._is_holder and not self._is_other_member_leader():
+            self._check_slots(dynamic)
+            self._check_addresses()
         if not is_on(dynamic.get("pause")) and not self._is_other_member_leader():
             self._installation.control("edit-config", "--force", "--quiet", "--set", "pause=true")
         loop_wait = float(dynamic.get("loop_wait", DEFAULT_LOOP_WAIT))
@@ -154,6 +159,35 @@ class _LocalMember:
         if is_on(dynamic.get("synchronous_mode")) and not self._is_holder:
             with suppress(Refused):  # Patroni may have reasons to choose none.
                 _wait_until(self._has_synchronous_standby, 3 * loop_wait + 5, "", 3 * POLL_SECONDS)
+
+    def _check_slots(self, dynamic: Mapping[str, Any]) -> None:
+        """Check that Patroni would keep every slot. The consumer of a dropped slot misses changes for good."""
+        is_logical = {name: state.is_logical for name, state in slot_files.read_states(self._server).items()}
+        if unknown := plan.find_unknown_slots(is_logical, dynamic, self._settings.names.values()):
+            raise Refused(
+                msg(
+                    "adopt_patroni.unknown_slots",
+                    "Patroni would drop the replication slots {names}; add them to slots or ignore_slots with "
+                    "'patronictl edit-config', or drop them",
+                    names=", ".join(unknown),
+                )
+            )
+
+    def _check_addresses(self) -> None:
+        """Check that vip-manager would manage each address, which may have been changed since the adoption."""
+        resources = (resource for group in self._step.resources.values() for resource in group)
+        addresses = {strip_prefix_length(each.spec.address) for each in resources if isinstance(each, pb.VirtualIP)}
+        if unknown := addresses - {strip_prefix_length(manager.address) for manager in self._read_vip_managers()}:
+            raise Refused(
+                msg(
+                    "adopt_patroni.unknown_address",
+                    "vip-manager would not manage {addresses}; change its configuration on every node",
+                    addresses=", ".join(sorted(unknown)),
+                )
+            )
+
+    def _read_vip_managers(self) -> list[vip_manager.VipManager]:
+        return vip_manager.read_vip_managers(self._settings.vip_units, str(self._installation.config.get("scope")))
 
     def _wait_for_turn(self, ttl: float) -> None:
         """Wait until a Patroni that starts here gets its role at once.
@@ -219,12 +253,32 @@ class _LocalMember:
         for unit in (self._settings.unit, *self._settings.vip_units):
             if units.is_blocked(unit):
                 units.unblock(unit)
+        if not self._is_holder:
+            self._require_holder_or_resumed()
+        elif self._api.is_leader():  # First, so that the address has a manager whenever Patroni can fail over.
+            for manager in self._read_vip_managers():
+                vip_manager.start_on_leader(manager)
+        for unit in self._settings.vip_units:
+            commands.run(["systemctl", "start", "--", unit], check=self._is_holder)
         if self._api.status():
             self._set_paused(False)
         elif is_on(self._installation.read_dynamic_config().get("pause")):
             self._installation.control("edit-config", "--force", "--quiet", "--set", "pause=")
-        for unit in self._settings.vip_units:
-            commands.run(["systemctl", "start", "--", unit], check=self._is_holder)
+
+    def _require_holder_or_resumed(self) -> None:
+        """Raise ``Refused`` if the primary may be cut off. A paused Patroni never demotes it, so there could be two."""
+        [holder] = set(self._step.holders.values())
+        if RestApi(self._installation.config, self._settings.api_urls[holder]).status():
+            return
+        if is_on(self._installation.read_dynamic_config().get("pause")):
+            raise Refused(
+                msg(
+                    "adopt_patroni.holder_unreachable",
+                    "Patroni on {node} does not answer, and its server may still accept writes; if that node is "
+                    "powered off, run 'patronictl resume'",
+                    node=holder,
+                )
+            )
 
     # ------------------------------------------------------------ helpers
     def _set_paused(self, is_paused: bool) -> None:
@@ -260,5 +314,6 @@ class _LocalMember:
 def _kill(unit: str) -> None:
     """Stop a blocked unit without letting it clean up. Patroni would stop PostgreSQL, and vip-manager its address."""
     commands.run(["systemctl", "kill", "--kill-who=main", "--signal=SIGKILL", "--", unit], check=False)
-    commands.run(["systemctl", "stop", "--", unit], check=units.is_active(unit))
+    # Without this mode, systemd would also stop the units that require this one, such as a connection pooler.
+    commands.run(["systemctl", "stop", "--job-mode=ignore-dependencies", "--", unit], check=units.is_active(unit))
     commands.run(["systemctl", "reset-failed", "--", unit], check=False)

@@ -1,20 +1,29 @@
-"""Find the address that vip-manager moves with Patroni's leader. The functions block, and raise ``Refused``."""
+"""Find and start the vip-manager that moves an address with Patroni's leader.
+
+The functions block, and raise ``Refused``.
+"""
 
 from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Mapping
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 import yaml
 
+from hasys.adoption import commands, units
 from hasys.adoption.patroni.installation import find_active_units, read_unit
+from hasys.linux.netlink import InterfaceAddress, RouteNetlink
+from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
+LOOPBACK_LIFETIME_SECONDS = 4
+"""The time that vip-manager has to read the leader key. It is far shorter than a failover of Patroni."""
+_LOOPBACK_INDEX = 1
 _OPTION = re.compile(r" --?([\w-]+)[= ]([^\s;-]\S*)")
 _FORMER_NAMES = {
     "mask": "netmask",
@@ -35,8 +44,39 @@ class VipManager:
 
 def find_vip_managers(scope: str) -> list[VipManager]:
     """Return the running instances that follow the leader of the cluster ``scope``."""
-    found = (_parse_settings(unit, _read_settings(unit), scope) for unit in find_active_units("*vip-manager*"))
+    return read_vip_managers(find_active_units("*vip-manager*"), scope)
+
+
+def read_vip_managers(names: Iterable[str], scope: str) -> list[VipManager]:
+    """Return the instances among these units that follow the leader of the cluster ``scope``."""
+    found = (_parse_settings(unit, _read_settings(unit), scope) for unit in names)
     return [manager for manager in found if manager is not None]
+
+
+def start_on_leader(manager: VipManager) -> None:
+    """Start vip-manager on the node that has its address, without the loss of a packet.
+
+    vip-manager removes the address when it starts, and adds it again once it has read the leader key. The address is
+    therefore also on the loopback interface in that time. It expires there by itself if this process is killed.
+    """
+    address, start = strip_prefix_length(manager.address), ["systemctl", "start", "--", manager.unit]
+    before = _find_assignments(address)
+    if not before or units.is_active(manager.unit):
+        commands.run(start)
+        return
+    lifetime = ["valid_lft", str(LOOPBACK_LIFETIME_SECONDS), "preferred_lft", str(LOOPBACK_LIFETIME_SECONDS)]
+    commands.run(["ip", "address", "replace", address, "dev", "lo", *lifetime])
+    try:
+        commands.run(start)
+        commands.wait_until(lambda: bool(_find_assignments(address) - before), LOOPBACK_LIFETIME_SECONDS)
+    finally:
+        commands.run(["ip", "address", "flush", "dev", "lo", "to", address], check=False)
+
+
+def _find_assignments(address: str) -> set[InterfaceAddress]:
+    """Return the assignments outside the loopback interface. One that was added again differs in its creation time."""
+    with closing(RouteNetlink()) as rtnetlink:
+        return {entry for entry in rtnetlink.addresses() if entry.address == address and entry.index != _LOOPBACK_INDEX}
 
 
 def _read_settings(unit: str) -> Mapping[str, str]:

@@ -21,7 +21,7 @@ pytestmark = proves("J10")
 
 LEADER = Member("pg-1", "n1", "http://192.0.2.1:8008/patroni", ("192.0.2.1",), is_leader=True)
 STANDBY = Member("pg.Two", "n2", "http://192.0.2.2:8008/patroni", ("192.0.2.2",))
-CLUSTER = LiveCluster({"restapi": {"listen": "192.0.2.1:8008"}}, {}, [LEADER, STANDBY])
+CLUSTER = LiveCluster({"restapi": {"listen": "192.0.2.1:8008"}}, {"ttl": 30}, [LEADER, STANDBY])
 
 
 def with_standby(**changes: Any) -> LiveCluster:
@@ -46,7 +46,8 @@ def exec_start(argv: str) -> str:
 @pytest.mark.parametrize(
     ("cluster", "code"),
     [
-        (replace(CLUSTER, dynamic={"pause": True}), "paused"),
+        (replace(CLUSTER, dynamic={"ttl": 30, "pause": True}), "paused"),
+        (replace(CLUSTER, dynamic={"pause": False}), "empty_config"),
         (replace(CLUSTER, has_scheduled_switchover=True), "scheduled"),
         (replace(CLUSTER, members=[STANDBY]), "no_leader"),
         (with_standby(port=5433), "ports_differ"),
@@ -77,6 +78,15 @@ def test_member_slots_have_patronis_names_and_are_never_permanent() -> None:
     assert handover.member_slots == {"n1": "pg_1", "n2": "pg_twou0064b"}
     assert handover.permanent_slots == ["feed"]
     assert plan.build_handover({"postgresql": {"use_slots": False}}, {}, {"n1": "pg-1"}).member_slots == {}
+
+
+def test_slots_that_patroni_would_drop_are_found() -> None:
+    is_logical = dict.fromkeys(["hasys_member_n2", "hasys_archive", "pg_1", "barman", "new"], False)
+    is_logical |= dict.fromkeys(["feed", "cdc"], True)
+    dynamic: dict[str, Any] = {"slots": {"feed": {}}, "ignore_slots": [{"name": "barman"}]}
+    assert plan.find_unknown_slots(is_logical, dynamic, ["pg-1"]) == ["cdc", "new"]
+    dynamic["ignore_slots"].append({"type": "logical"})
+    assert plan.find_unknown_slots(is_logical, dynamic, ["pg-1"]) == ["new"]
 
 
 def test_checks_are_no_more_exposed_than_patronis() -> None:

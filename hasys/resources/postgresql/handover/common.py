@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -101,5 +102,9 @@ def withdraw_configuration(context: ReplicaContext, role_settings: Mapping[str, 
 
 
 def _save_copy(context: ReplicaContext, file: Path) -> None:
-    text = context.settings.without_managed_lines(read_file(file))
-    write_file(file.with_name(file.name + BACKUP_SUFFIX), text, context.cluster.user)
+    """Save a file. An earlier copy is kept under a number, because Patroni may have overwritten the file since."""
+    text, copy = context.settings.without_managed_lines(read_file(file)), file.with_name(file.name + BACKUP_SUFFIX)
+    if copy.exists() and read_file(copy) != text:
+        numbered = (copy.with_name(f"{copy.name}.{number}") for number in itertools.count(1))
+        copy.rename(next(path for path in numbered if not path.exists()))
+    write_file(copy, text, context.cluster.user)
