@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import statistics
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,7 +14,7 @@ from hasys.lab.database import Writer
 from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.lab.adoption import MAX_MISSED_SECONDS, ROUNDS, adopt, interrupt, phases, run_adopt, wait_final_phase
-from tests.support.lab.environment import VIP
+from tests.support.lab.environment import VIP, pause
 from tests.support.lab.pacemaker import GROUP, SECRET, TIMEOUT_SECONDS, WEB_UNIT, PacemakerLab, pacemaker_lab
 from tests.support.messages import has_message
 
@@ -98,8 +100,10 @@ def test_database_is_adopted_and_handed_back_in_place(lab: PacemakerLab) -> None
 
 
 @pytest.mark.long
+@pytest.mark.timeout(7200)
 def test_client_misses_nothing_in_repeated_adoptions(lab: PacemakerLab, writer: Writer) -> None:
     holder, configuration, missed = lab.holder(), lab.configuration(), []
+    gaps = dict[str, list[float]](handover=[], idle=[])
     for number in range(ROUNDS):
         began = time.monotonic()
         with undisturbed(lab, holder):
@@ -107,10 +111,17 @@ def test_client_misses_nothing_in_repeated_adoptions(lab: PacemakerLab, writer: 
                 adopt(lab.cluster, BOTH[number % 2], "pacemaker", *options)
                 assert_manager(lab, phase, holder)
         assert lab.configuration() == configuration
-        pings, commits = lab.probe.outage(began), writer.outage(began)
-        missed.append(pings.felt)
-        print(f"\nround {number + 1} took {time.monotonic() - began:.0f} s; longest gaps in ms:", end=" ")
-        print(f"pings {pings.longest * 1000:.0f}, commits {commits.longest * 1000:.0f}", flush=True)
+        ended = time.monotonic()
+        pause(ended - began)  # A gap that also occurs without a handover comes from the load of the machine.
+        missed.append(lab.probe.outage(began, ended).felt)
+        print(f"\nround {number + 1} took {ended - began:.0f} s; longest gaps in ms", end="")
+        for name, start in (("handover", began), ("idle", ended)):
+            pings, commits = (client.outage(start, start + ended - began).longest for client in (lab.probe, writer))
+            gaps[name].append(commits)
+            print(f"; {name}: pings {pings * 1000:.0f}, commits {commits * 1000:.0f}", end="")
+        print(f"; load {os.getloadavg()[0]:.1f}", flush=True)
+    for name, times in gaps.items():
+        print(f"commits, {name}: median {statistics.median(times) * 1000:.0f} ms, longest {max(times) * 1000:.0f} ms")
     assert max(missed) <= MAX_MISSED_SECONDS
     assert not writer.lost()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import statistics
 import subprocess
@@ -12,11 +13,13 @@ from functools import partial
 
 import pytest
 
+from hasys.lab import booted, database
 from hasys.lab.shell import LabError, until
 from tests.proofs import proves
 from tests.support.lab import adoption
 from tests.support.lab.environment import VIP, pause
 from tests.support.lab.patroni import GROUP, TIMEOUT_SECONDS, PatroniLab, Setup, Writer, patroni_lab
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
@@ -60,9 +63,10 @@ def test_repeated_adoptions_keep_every_server_and_session(is_synchronous: bool) 
         patroni.query("n1", "create unlogged table cache as select 42")
         postmasters, missed = patroni.postmasters(), dict[str, list[float]](adoption=[], reversal=[], neither=[])
         for _ in range(adoption.ROUNDS):
+            began = time.monotonic()
             missed["adoption"].append(measure(patroni.writer, patroni.adopt))
             missed["reversal"].append(measure(patroni.writer, patroni.revert))
-            missed["neither"].append(measure(patroni.writer, partial(pause, 3)))
+            missed["neither"].append(measure(patroni.writer, partial(pause, (time.monotonic() - began) / 2)))
             assert patroni.postmasters() == postmasters
             print(
                 *(f"{name} {times[-1] * 1000:.0f} ms" for name, times in missed.items()), os.getloadavg()[0], flush=True
@@ -238,12 +242,18 @@ def test_failed_takeover_and_failed_reversal_leave_the_servers_running() -> None
         patroni.assert_no_trace_of_hasys()
 
         patroni.adopt()
+        patroni.query("n1", "select pg_create_physical_replication_slot('backup')")
+        refusal = adoption.run_adopt(cluster, "n1", "patroni", "--yes", "--revert").stderr
+        assert has_message(refusal, "adopt_patroni.unknown_slots", names="backup"), refusal
+        patroni.patronictl("edit-config", "--force", "--set", "ignore_slots=[{name: backup}]")
+        patroni.wait_managed_by_hasys()
         drop_in = patroni.machines["n2"].disk / f"systemd/system/{patroni.unit}.d/broken.conf"
         drop_in.write_text("[Service]\nExecStartPre=/bin/false\n")
         assert "was abandoned" in adoption.run_adopt(cluster, "n1", "patroni", "--yes", "--revert").stderr
         drop_in.unlink()
         patroni.wait_managed_by_hasys()
         patroni.revert()
+        assert "backup" in slots(patroni, "n1")
         assert patroni.postmasters() == postmasters
         patroni.writer.assert_undisturbed(start)
 
@@ -273,13 +283,83 @@ def test_address_of_vip_manager_becomes_a_virtual_ip() -> None:
                 name for name, machine in patroni.machines.items() if f"{VIP}/" in machine.run("ip", "-br", "address")
             ]
 
-        print("adoption", measure(writer, patroni.adopt))
-        print("expiry of the leader key", measure(writer, partial(pause, patroni.setup.ttl + 1)))
+        def assert_no_packet_lost(name: str, action: Callable[[], object]) -> None:
+            start = time.monotonic()
+            missed, end = measure(writer, action), time.monotonic()
+            probe.wait_answer(TIMEOUT_SECONDS)
+            print(f"{name}: {missed * 1000:.0f} ms")
+            assert probe.outage(start, end).lost == 0
+
+        first = patroni.machines["n1"]
+        first.run("systemd-run", "--unit=pooler", f"--property=BindsTo={patroni.unit}", "sleep", "600")
+        assert has_message(adoption.run_adopt(patroni.cluster, "n2", "patroni", "--yes").stderr, "adoption.bound_unit")
+        first.run("systemctl", "stop", "pooler")
+        first.run("systemd-run", "--unit=exporter", f"--property=Requires={patroni.unit}", "sleep", "600")
+
+        probe = patroni.lab.probe(VIP)
+        probe.wait_answer(TIMEOUT_SECONDS)
+        assert_no_packet_lost("adoption", patroni.adopt)
+        first.run("systemctl", "is-active", "exporter")
+        assert_no_packet_lost("expiry of the leader key", partial(pause, patroni.setup.ttl + 1))
         patroni.cluster.hasys("switchover", GROUP, timeout=TIMEOUT_SECONDS)
         patroni.wait_managed_by_hasys()
         writer.wait_for_commit()
-        print("reversal", measure(writer, patroni.revert))
+        assert_no_packet_lost("reversal", patroni.revert)
         assert holders() == ["n2"]
+        assert VIP not in patroni.machines["n2"].run("ip", "address", "show", "dev", "lo")
         patroni.patronictl("switchover", "--force")
         until(lambda: holders() == ["n1"], TIMEOUT_SECONDS, "vip-manager to move the address")
         writer.assert_nothing_lost()
+
+
+@pytest.mark.long
+def test_patroni_stays_paused_while_the_primary_is_cut_off_in_a_handover() -> None:
+    with patroni_lab(Setup(is_synchronous=False)) as patroni:
+        cluster, standby = patroni.cluster, patroni.machines["n2"]
+
+        def cut_off_once_paused() -> None:
+            frozen = standby.freeze("agent")  # The adoption cannot get further than the pause.
+            until(lambda: '"pause": true' in patroni.request("n1", "/patroni")[1], 30, "Patroni to be paused")
+            patroni.lab.partition(["n1"], ["n2", "w", "etcd"])
+            standby.thaw(frozen)
+
+        adoption.interrupt(cluster, "n2", "patroni", 0, cut_off_once_paused)
+        pause(2 * patroni.setup.ttl + 5)
+        assert patroni.query("n2", "select pg_is_in_recovery()") == "t"
+        assert "patronictl resume" in cluster.hasys("events")
+        patroni.lab.heal()
+        assert adoption.wait_final_phase(cluster) == "Reverted"
+        patroni.wait_managed_by_patroni()
+        patroni.writer.wait_for_commit()
+        patroni.writer.assert_nothing_lost()
+
+
+@pytest.mark.long
+def test_replica_that_was_added_at_another_site_stops_and_keeps_its_data_after_the_reversal() -> None:
+    with patroni_lab(Setup(remote="dr1")) as patroni:
+        cluster, postmasters, remote = patroni.cluster, patroni.postmasters(), patroni.cluster.machine("dr1")
+        remote.run("sh", "-c", "rm -rf /etc/postgresql/* /var/lib/postgresql/*")
+        booted.disk_at(remote, "/var/lib/postgresql")
+        remote.run("pg_createcluster", database.version(), "main", timeout=TIMEOUT_SECONDS)
+        patroni.adopt()
+        spec = json.loads(cluster.hasys("get", "group", GROUP, "-o", "json"))["spec"]
+        spec["nodes"].append({"name": "dr1"})
+        cluster.apply(
+            json.dumps({"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": GROUP}, "spec": spec})
+        )
+        is_following = "select count(*) from pg_stat_replication where application_name = 'dr1' and state = 'streaming'"
+        until(
+            lambda: (
+                patroni.query("n1", is_following) == "1"
+                and "postmaster.pid" in remote.run("sh", "-c", f"ls {patroni.data}; :")
+            ),
+            TIMEOUT_SECONDS,
+            "dr1 to follow",
+            every=0.5,
+        )
+
+        measure(patroni.writer, patroni.revert)
+        assert patroni.postmasters() == postmasters
+        assert {"PG_VERSION", "standby.signal"} <= set(remote.run("ls", patroni.data).split())
+        assert "postmaster.pid" not in remote.run("ls", patroni.data)
+        patroni.writer.assert_nothing_lost()

@@ -9,13 +9,23 @@ from collections.abc import Callable
 from pathlib import Path
 
 from hasys.lab.shell import until
-from tests.support.lab.instrumented import Cluster
+from tests.support.lab.instrumented import Cluster, Lab
 
 ROUNDS = int(os.environ.get("HASYS_TIMES", "20"))
 MAX_MISSED_SECONDS = 0.1
 TIMEOUT_SECONDS = 240.0
 PHASE_LINES = ("pausing ", "taking over ", "stopping "), ("starting ", "releasing ", "resuming ")
 """How the command announces each phase of an adoption, and of a reversal."""
+
+
+def create_cluster(lab: Lab, nodes: tuple[str, ...] = ("n1", "n2"), policy: str = "", remote: str = "") -> Cluster:
+    """Return a cluster that is not started yet.
+
+    Two nodes have a witness, unless they have a ``policy``. ``remote`` is the name of an observer at another site.
+    """
+    witness = "w" if len(nodes) == 2 and not policy else None
+    options = [*(["--policy", policy] if policy else []), *(["--site", f"{remote}=remote"] if remote else [])]
+    return Cluster(lab, nodes=nodes, witness=witness, observers=[remote] if remote else [], options=options)
 
 
 def run_adopt(cluster: Cluster, node: str, product: str, *options: str) -> subprocess.CompletedProcess[str]:

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 
 from hasys.lab import booted
 from hasys.lab.shell import until
+from tests.support.lab.adoption import create_cluster
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import VIP, VIP6, lab_or_skip
 from tests.support.lab.instrumented import Cluster
@@ -144,10 +145,10 @@ class KeepalivedLab:
 
 
 @contextmanager
-def keepalived_lab() -> Iterator[KeepalivedLab]:
+def keepalived_lab(policy: str = "") -> Iterator[KeepalivedLab]:
     """Yield a lab in which keepalived holds both addresses."""
     with lab_or_skip() as lab:
-        cluster = Cluster(lab)
+        cluster = create_cluster(lab, policy=policy)
         with skip_without_systemd():
             booted.start(cluster, whole=True)
         keepalived = KeepalivedLab(cluster)

@@ -18,6 +18,7 @@ import pytest
 from hasys.lab import booted, database
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
+from tests.support.lab.adoption import create_cluster
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.disks import TwoKernelDisk
 from tests.support.lab.environment import VIP, lab_or_skip
@@ -209,12 +210,12 @@ _WRITE_FIRST_CIB = "install -o hacluster -g haclient -m 600 /dev/stdin /var/lib/
 
 
 @contextmanager
-def pacemaker_lab(nodes: tuple[str, ...] = ("n1", "n2")) -> Iterator[PacemakerLab]:
-    """Yield a lab in which Pacemaker runs the service. A cluster of two nodes also has a hasys witness."""
+def pacemaker_lab(nodes: tuple[str, ...] = ("n1", "n2"), policy: str = "") -> Iterator[PacemakerLab]:
+    """Yield a lab in which Pacemaker runs the service."""
     if not is_installed():
         pytest.skip("needs Pacemaker, crmsh, the fence agents and PostgreSQL: make adoption")
     with lab_or_skip() as lab:
-        cluster = Cluster(lab, nodes=nodes, witness="w" if len(nodes) == 2 else None)
+        cluster = create_cluster(lab, nodes, policy)
         with skip_without_systemd():
             booted.start(cluster, whole=True)
         pacemaker = PacemakerLab(cluster)

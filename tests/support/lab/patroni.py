@@ -18,6 +18,7 @@ import pytest
 import yaml
 
 from hasys.lab import booted, database
+from hasys.lab.cluster import group_of
 from hasys.lab.machine import Machine
 from hasys.lab.shell import LabError, until
 from tests.support.lab import adoption
@@ -75,6 +76,9 @@ class Setup:
     ttl: int = 8
     haproxy_fall: int = 3
     """The number of failed checks, 3 s apart, after which HAProxy closes the sessions of a server."""
+    policy: str = ""
+    remote: str = ""
+    """The name of a node at another site, which does not run Patroni."""
 
 
 class Writer:
@@ -125,7 +129,7 @@ class PatroniLab:
 
     def __init__(self, cluster: Cluster, setup: Setup) -> None:
         self.cluster, self.lab, self.setup = cluster, cluster.lab, setup
-        self.machines = {name: cluster.machine(name) for name in cluster.nodes}
+        self.machines = {name: cluster.machine(name) for name in setup.nodes}
         version = database.version()
         self.unit = f"patroni@{GROUP}.service" if setup.is_debian else "patroni.service"
         self.config = f"/etc/patroni/{GROUP}.yml" if setup.is_debian else "/etc/patroni/config.yml"
@@ -183,6 +187,10 @@ class PatroniLab:
             }  # fmt: skip
             text = "".join(f'VIP_{name}="{value}"\n' for name, value in variables.items())
             machine.run("tee", f"/etc/patroni/{GROUP}.vip", feed=text)
+            # vip-manager leaves its address when it stops, so its maintainers suggest this command.
+            drop_in = machine.disk / f"systemd/system/vip-manager@{GROUP}.service.d/release.conf"
+            drop_in.parent.mkdir()
+            drop_in.write_text(f"[Service]\nExecStopPost=-ip address del {VIP}/24 dev eth0\n")
 
     def _use_upstream_layout(self, machine: Machine, config: dict[str, Any]) -> None:
         machine.run("tee", _CERTIFICATE, feed=self._certificate)
@@ -285,7 +293,11 @@ class PatroniLab:
 
     def wait_managed_by_hasys(self) -> None:
         """Wait until hasys could fail over, and assert that Patroni is off."""
-        self.cluster.wait_redundant(GROUP, TIMEOUT_SECONDS)
+        if self.setup.policy == "safe":  # A group is never redundant under this policy.
+            self.cluster.wait(lambda s: "Standby" in group_of(s, GROUP)["nodes"].values(), TIMEOUT_SECONDS, "a Standby")
+            self.cluster.wait_running(GROUP, timeout=TIMEOUT_SECONDS)
+        else:
+            self.cluster.wait_redundant(GROUP, TIMEOUT_SECONDS)
         standbys = ["hasys"] * (len(self.machines) - 1)
         until(lambda: self._streaming_roles() == standbys, TIMEOUT_SECONDS, "every standby to follow hasys", every=0.3)
         assert all(map(self.is_fenceable, self.machines))
@@ -330,14 +342,14 @@ class PatroniLab:
 
 @contextmanager
 def patroni_lab(setup: Setup | None = None) -> Iterator[PatroniLab]:
-    """Yield a lab in which Patroni runs the database. A cluster of two nodes also has a hasys witness."""
+    """Yield a lab in which Patroni runs the database."""
     setup = setup or Setup()
     programs = ("patroni", "etcd", "haproxy", *(["vip-manager"] if setup.has_vip_manager else []))
     if not (database.version() and all(map(shutil.which, programs))):
         pytest.skip(f"needs PostgreSQL, {', '.join(programs)}: make adoption")
     with lab_or_skip() as lab:
         lab.record.data.chmod(0o711)  # The user postgres must be able to traverse it.
-        cluster = Cluster(lab, nodes=setup.nodes, witness="w" if len(setup.nodes) == 2 else None)
+        cluster = adoption.create_cluster(lab, setup.nodes, setup.policy, setup.remote)
         with skip_without_systemd():
             booted.start(cluster, whole=True)
             patroni = PatroniLab(cluster, setup)
