@@ -27,13 +27,15 @@ def assert_handed_back_in_place(lab: KeepalivedLab) -> None:
     assert (lab.wait_holders(), lab.lost_packets(since)) == (holders, 0)
 
 
-@pytest.mark.parametrize("policy", ["safe", "alone-allowed"])
+@pytest.mark.parametrize("policy", ["safe", "alone-allowed", "gateway", "arbiter"])
 def test_keepalived_is_adopted_and_handed_back_after_a_failover(policy: str) -> None:
     with keepalived_lab(policy) as lab:
         cluster, since, lost = lab.cluster, time.monotonic(), lab.holders[VIP]
         [survivor] = set(BOTH) - {lost}
         output = adopt(cluster, survivor, "keepalived")
         assert (lab.running_on(), lab.wait_holders(), lab.lost_packets(since)) == ([], lab.holders, 0)
+        for group in GROUPS.values():
+            cluster.wait_settled(group, redundant=policy != "safe")
         pause(DISK_CACHE_SECONDS)
 
         lab.lab.power_off(lost)

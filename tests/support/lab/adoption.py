@@ -6,10 +6,13 @@ import json
 import os
 import subprocess
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 from hasys.lab.shell import until
+from tests.support.lab.arbiter_disk import shared_disk
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.lab.router import GATEWAY_OPTIONS, Router
 
 ROUNDS = int(os.environ.get("HASYS_TIMES", "20"))
 MAX_MISSED_SECONDS = 0.1
@@ -25,6 +28,16 @@ def create_cluster(lab: Lab, nodes: tuple[str, ...] = ("n1", "n2"), policy: str 
     """
     witness = "w" if len(nodes) == 2 and not policy else None
     options = [*(["--policy", policy] if policy else []), *(["--site", f"{remote}=remote"] if remote else [])]
+    if policy == "gateway":
+        Router(lab)
+        return Cluster(lab, witness=None, options=GATEWAY_OPTIONS)
+    if policy == "arbiter":
+        stack = ExitStack()
+        lab.on_close(stack.close)
+        disk = stack.enter_context(shared_disk(lab.record.data / "arbiter"))
+        cluster = Cluster(lab, witness=None, options=[*options, "--arbiter", disk.device["n1"]])
+        disk.configure_nodes(cluster)
+        return cluster
     return Cluster(lab, nodes=nodes, witness=witness, observers=[remote] if remote else [], options=options)
 
 
