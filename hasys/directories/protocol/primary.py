@@ -415,7 +415,9 @@ class Primary:
             and self._handover_requested
             and self._handover_node in self.in_sync_set.record.members
         ):
-            return self._on_stopped()
+            # After a reboot, this node restarts the group only if its metadata shows that it sent the final batch.
+            is_saved = self.in_sync_set.stored_generation >= self.in_sync_set.record.generation
+            return self._on_stopped() if is_saved else None
         if not self._replicas.missing and self._held:
             held, self._held = self._held, []
             for touched, proceed in held:

@@ -148,8 +148,14 @@ class TwoSiteWorld(World):
         holder = self.nodes[self.store.node]
         assert holder.primary is not None
         holder.application = None
-        holder.primary.stop(lambda: self.trace("stopped"), REMOTE_NODE)
+        saved_at_stop: list[set[str]] = []
+        holder.primary.stop(
+            lambda: saved_at_stop.append(set(holder.metadata_dir.durable.metadata.copies.members)), REMOTE_NODE
+        )
         self.run(10)
+        # The worker exits when it has stopped. Its node restarts the group only if it has recorded the final batch.
+        if not saved_at_stop or REMOTE_NODE not in saved_at_stop[0]:
+            raise Violation(f"the primary stopped before it had saved the in-sync set: {saved_at_stop}")
         self.primary_site_node = REMOTE_NODE
         if self.store.copy_set.members.get(REMOTE_NODE) != self.remote_node.incarnation:
             raise Violation(f"the replica at the other site is not in sync: {dict(self.store.copy_set.members)}")
