@@ -46,8 +46,7 @@ def slots(patroni: PatroniLab, node: str) -> set[str]:
 @proves("J10")
 @pytest.mark.deep
 def test_servers_and_sessions_survive_an_adoption_and_its_reversal() -> None:
-    # Beside other labs, Patroni can need more than 6 s to open its port. The repeated handovers keep that limit.
-    with patroni_lab(Setup(is_strict=True, haproxy_fall=10)) as patroni:
+    with patroni_lab(Setup(is_strict=True)) as patroni:
         postmasters = patroni.postmasters()
         measure(patroni.writer, patroni.adopt)
         until(lambda: patroni.check("n1", "/primary") == 200, TIMEOUT_SECONDS, "hasys to answer the check", every=0.2)

@@ -41,7 +41,7 @@ listen database
     bind 127.0.0.1:5000
     option httpchk
     http-check expect status 200
-    default-server inter 3s fall {fall} rise 2 on-marked-down shutdown-sessions
+    default-server inter 3s fall 3 rise 2 on-marked-down shutdown-sessions
 """
 """The settings of the haproxy.cfg that comes with Patroni."""
 _REMOVE_UNUSED = """
@@ -74,8 +74,6 @@ class Setup:
     has_vip_manager: bool = False
     allows_logical_slots: bool = False
     ttl: int = 8
-    haproxy_fall: int = 3
-    """The number of failed checks, 3 s apart, after which HAProxy closes the sessions of a server."""
     policy: str = ""
     remote: str = ""
     """The name of a node at another site, which does not run Patroni."""
@@ -210,7 +208,7 @@ class PatroniLab:
             f"    server {n} {m.address()}:5432 maxconn 100 check port 8008{tls}\n" for n, m in self.machines.items()
         )
         file = self.lab.record.data / "haproxy.cfg"
-        file.write_text(_HAPROXY.format(fall=self.setup.haproxy_fall) + "".join(servers))
+        file.write_text(_HAPROXY + "".join(servers))
         self.lab.client.spawn("haproxy", "-f", str(file))
 
     # ------------------------------------------------------------ observation
