@@ -21,7 +21,6 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.lab.network import ip, private_network
 from tests.support.messages import english, pattern
-from tests.support.waiting import LIMIT_SECONDS
 
 pytestmark = [
     pytest.mark.lab,
@@ -255,7 +254,7 @@ async def test_own_address_is_preferred_as_source_whichever_was_added_first(
         if vip_first:
             assert source_address(peer) == virtual.partition("/")[0]
             ip("address", "add", f"{own}/{prefix}", "dev", "eth0", *(["nodad"] if ":" in own else []))
-        with anyio.fail_after(LIMIT_SECONDS):  # Each check starts a process, which can take longer than a repair.
+        with anyio.fail_after(REPAIR_SECONDS):
             while source_address(peer) != own:
                 await vip.addresses.wait_for_change(vip.addresses.revision)
         assert vip.events == []
