@@ -77,9 +77,8 @@ def find_in_cluster(cib: Cib, status: ClusterStatus) -> Iterator[str]:
             "pacemaker_adoption.sbd",
             "SBD is in use, and may reset a node on which Corosync stops; turn SBD off first, or use 'hasys import'",
         )
-    if (
-        names := cib.find_drbd_resources()
-    ):  # Its fence handlers need Pacemaker to keep an outdated replica from serving.
+    # DRBD's fence handlers need Pacemaker to keep an outdated replica from serving.
+    if names := cib.find_drbd_resources():
         yield msg(
             "pacemaker_adoption.drbd",
             "DRBD ({names}) cannot be taken over in place, but keeps its data in a maintenance window; see "
