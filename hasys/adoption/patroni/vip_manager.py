@@ -16,7 +16,7 @@ import yaml
 
 from hasys.adoption import commands, units
 from hasys.adoption.patroni.installation import find_active_units, read_unit
-from hasys.linux.netlink import InterfaceAddress, RouteNetlink
+from hasys.linux.netlink import IFA_F_PERMANENT, InterfaceAddress, RouteNetlink
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -61,7 +61,7 @@ def start_on_leader(manager: VipManager) -> None:
     """
     address, start = strip_prefix_length(manager.address), ["systemctl", "start", "--", manager.unit]
     before = _find_assignments(address)
-    if not before or units.is_active(manager.unit):
+    if not before or _is_permanent_on_loopback(address) or units.is_active(manager.unit):
         commands.run(start)
         return
     lifetime = ["valid_lft", str(LOOPBACK_LIFETIME_SECONDS), "preferred_lft", str(LOOPBACK_LIFETIME_SECONDS)]
@@ -77,6 +77,15 @@ def _find_assignments(address: str) -> set[InterfaceAddress]:
     """Return the assignments outside the loopback interface. One that was added again differs in its creation time."""
     with closing(RouteNetlink()) as rtnetlink:
         return {entry for entry in rtnetlink.addresses() if entry.address == address and entry.index != _LOOPBACK_INDEX}
+
+
+def _is_permanent_on_loopback(address: str) -> bool:
+    """Return whether the user has put the address on the loopback interface, for example for direct routing."""
+    with closing(RouteNetlink()) as rtnetlink:
+        return any(
+            (entry.index, entry.address) == (_LOOPBACK_INDEX, address) and entry.flags & IFA_F_PERMANENT
+            for entry in rtnetlink.addresses()
+        )
 
 
 def _read_settings(unit: str) -> Mapping[str, str]:
