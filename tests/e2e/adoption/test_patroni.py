@@ -36,7 +36,13 @@ def measure(writer: Writer, action: Callable[[], object]) -> float:
     start = time.monotonic()
     action()
     writer.assert_undisturbed(start)
-    return writer.longest_gap(start) - CLIENT_PAUSE_SECONDS
+    missed = writer.longest_gap(start) - CLIENT_PAUSE_SECONDS
+    if missed > adoption.MAX_MISSED_SECONDS:
+        print(
+            f"missed {missed * 1000:.0f} ms; slow commits waited for",
+            *(row[1] for row in writer.events("waiting", start)),
+        )
+    return missed
 
 
 def slots(patroni: PatroniLab, node: str) -> set[str]:

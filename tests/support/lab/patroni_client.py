@@ -1,4 +1,4 @@
-"""A client that writes over one long session, and watches every server for a second primary.
+"""A client that writes over one long session, and watches every server for a second primary and slow commits.
 
 Usage: ``python patroni_client.py LOG TABLE HOST:PORT [SERVER...]``. Each line of the log is an event, its monotonic
 time and its values. Both the session and the watch end only with the process.
@@ -17,6 +17,10 @@ import asyncpg
 
 WRITE_PERIOD_SECONDS, WATCH_PERIOD_SECONDS = 0.01, 0.05
 TIMEOUT_SECONDS = 30.0
+_SLOW_COMMIT = """
+select coalesce(wait_event_type || '/' || wait_event, 'running') from pg_stat_activity
+where state = 'active' and query like 'insert into %' and clock_timestamp() - query_start > '30 ms'
+"""
 _ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 
 
@@ -47,7 +51,11 @@ async def watch(log: TextIO, servers: Sequence[str]) -> None:
         try:
             if host not in sessions:
                 sessions[host] = await asyncpg.connect(host=host, user="postgres", ssl=False, timeout=0.5)
-            return not await sessions[host].fetchval("select pg_is_in_recovery()", timeout=0.5)
+            if await sessions[host].fetchval("select pg_is_in_recovery()", timeout=0.5):
+                return False
+            if wait_event := await sessions[host].fetchval(_SLOW_COMMIT, timeout=0.5):
+                print("waiting", time.monotonic(), wait_event, file=log)
+            return True
         except _ERRORS:
             if session := sessions.pop(host, None):
                 session.terminate()
