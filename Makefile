@@ -78,6 +78,12 @@ ARGS_powercuts         := --times 10
 ARGS_fuzz              := --seconds 10
 
 test-all: export TIMES ?= 2
+test-all: export SWITCHOVERS ?= 10
+test-all: export HASYS_MOVES ?= 6
+test-all: export HASYS_ARCHIVE_MOVES ?= 6
+test-all: export HASYS_RESTORE_MINUTES ?= 2
+test-all: export HASYS_RESTORE_POINTS ?= 3
+test-all: export HASYS_MEGABYTES ?= 200
 test-all: $(STAMP)  ## run every suite that `make test` omits, and print a summary (root, hours); SUITES="deep long"
 	@sh tools/debian.sh $(APT)
 	@sh tools/postgresql.sh $(POSTGRESQL_VERSIONS)
