@@ -44,10 +44,10 @@ def short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(standby, "RESTART_DELAY_SECONDS", 3600)
 
 
-async def wait_for_position(env: Environment, slot: str) -> None:
-    """Wait until the synchronous standby's copy has reached the position of the primary's slot."""
-    position = await env.primary.query_value(POSITION, slot)
-    await wait_for_query(env.sync_standby, f"select ({POSITION}) >= $2", slot, position)
+async def wait_for_position(node: Node, slot: str) -> None:
+    """Wait until a standby's copy has reached the position of the primary's slot."""
+    position = await node.env.primary.query_value(POSITION, slot)
+    await wait_for_query(node, f"select ({POSITION}) >= $2", slot, position)
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ async def test_lagging_consumer_misses_nothing_across_a_switchover_and_a_failove
         assert await consume(first) == [1, 2, 3]
         assert await first.query_value(POSITION, "backup") == oldest
         assert slot_events(first) == slot_events(second) == []
-        await wait_for_position(env, "changes")
+        await wait_for_position(env.sync_standby, "changes")
         await first.query("select from unnest(array['backup', 'changes']) as name, pg_drop_replication_slot(name)")
         await wait_for_query(second, "select count(*) = 0 from pg_replication_slots where slot_name !~ '^hasys'")
         await wait_for_query(second, "select current_setting('hot_standby_feedback') = 'off'")
@@ -96,7 +96,7 @@ async def test_standby_restarts_once_and_keeps_the_catalog_that_its_copy_needs(m
         await env.wait_for_sync_standby(first, second)
         await first.query("insert into r values (1)")
         assert await consume(first) == [1]
-        await wait_for_position(env, "changes")
+        await wait_for_position(env.sync_standby, "changes")
         for statement in ("insert into r values (2)", "alter table r add m int", "vacuum full", "checkpoint"):
             await first.query(statement, timeout=60)
         await first.query("insert into r values (3)")
@@ -285,7 +285,7 @@ async def test_postgresql_synchronizes_a_failover_slot_and_holds_its_consumer_ba
         await second.query("insert into r values (1)")
         await wait_for_query(subscriber, "select true from r where n = 1")
         assert await first.query_value("select synced from pg_replication_slots where slot_name = 'changes'")
-        await wait_for_position(env, "changes")
+        await wait_for_position(env.sync_standby, "changes")
         await isolate_primary(env)
         BackgroundWrite(second, 2)
         await wait_for_query(second, "select true from pg_stat_activity where wait_event = 'SyncRep'")
@@ -402,12 +402,13 @@ async def test_slot_in_another_database_reaches_every_standby_and_survives_two_f
         async with env.primary.connect("가게") as client:
             changes = await client.fetch("select data from pg_logical_slot_get_changes('changes', null, null)")
         assert [row[0] for row in changes if "INSERT" in row[0]] == ["table public.r: INSERT: n[integer]:1"]
-        await env.sync_standby.stop()
-        await env.sync_standby.start_standby()
+        restarted = env.sync_standby  # The primary may choose the other standby while this one is down.
+        await restarted.stop()
+        await restarted.start_standby()
         await env.wait_for_sync_standby(env.primary)
         async with env.primary.connect("가게") as client:
             await client.execute("insert into r values (2); select pg_logical_slot_get_changes('changes', null, null)")
-        await wait_for_position(env, "changes")
+        await wait_for_position(restarted, "changes")
 
 
 @pytest.mark.deep
