@@ -62,6 +62,11 @@ class ControlData:
         """Whether the server was shut down cleanly as a primary."""
         return self.state == "shut down"
 
+    @property
+    def is_clean_standby_shutdown(self) -> bool:
+        """Whether the server was shut down cleanly as a standby."""
+        return self.state == "shut down in recovery"
+
 
 def read_control_fields(cluster: PostgresCluster) -> dict[str, str]:
     """Return all fields of ``pg_controldata``. The result is empty if the data is missing or unreadable."""

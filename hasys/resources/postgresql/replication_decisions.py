@@ -28,8 +28,14 @@ class RejoinMethod(StrEnum):
 
 def choose_rejoin_method(control: ControlData | None, marker: ReplicaMarker, upstream: UpstreamState) -> RejoinMethod:
     """Return how a replica with this data can follow ``upstream``, which belongs to the same cluster."""
-    if control is None or marker.note in (ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING):
+    if control is None:
         return RejoinMethod.CLONE
+    can_follow = is_ancestor(control.min_recovery_timeline or control.timeline, control.min_recovery_lsn, upstream)
+    if marker.note in (ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING):
+        # A server that has run on the tool's result can continue its recovery. It may not be consistent yet, so it is
+        # never rewound.
+        has_run = bool(marker.line) and control.is_clean_standby_shutdown
+        return RejoinMethod.FOLLOW if has_run and can_follow else RejoinMethod.CLONE
     if was_promoted_outside_hasys(control, marker):
         return RejoinMethod.CLONE  # Its timeline number may be in use twice.
     rewind = RejoinMethod.REWIND if upstream.checkpoint_timeline == upstream.timeline else RejoinMethod.WAIT
@@ -37,11 +43,7 @@ def choose_rejoin_method(control: ControlData | None, marker: ReplicaMarker, ups
         fork = upstream.forks.get(control.timeline)
         stopped_before_fork = control.is_clean_shutdown and fork is not None and control.checkpoint < fork
         return RejoinMethod.FOLLOW if stopped_before_fork else rewind
-    return (
-        RejoinMethod.FOLLOW
-        if is_ancestor(control.min_recovery_timeline or control.timeline, control.min_recovery_lsn, upstream)
-        else rewind
-    )
+    return RejoinMethod.FOLLOW if can_follow else rewind
 
 
 def was_promoted_outside_hasys(control: ControlData, marker: ReplicaMarker) -> bool:

@@ -1,4 +1,4 @@
-"""Test which replicas may be promoted while they still have the marker of a clone or a rewind.
+"""Test which replicas may be promoted or restarted while they still have the marker of a clone or a rewind.
 
 The primary selects its synchronous standby from ``pg_stat_replication``, so it can do that before the standby's agent
 has removed the marker. A power loss at that moment leaves the marker on a replica that was reported to be in sync.
@@ -19,6 +19,7 @@ from hasys.resources.postgresql.last_replayed_commit_time import is_consistent_r
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.standby import StandbyRole
 from tests.integration.postgresql.kernel.environment import SKIP_REASON, Environment, Node, create_environment
+from tests.integration.postgresql.kernel.slot_helpers import wait_for_query
 from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
@@ -75,13 +76,43 @@ async def test_replica_that_was_in_sync_can_be_promoted_with_accepted_loss(
     assert is_forecast_consistent
 
 
-async def test_commits_of_a_replica_that_was_in_sync_are_quarantined_before_it_is_cloned_again() -> None:
+@pytest.mark.parametrize("kind", [ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING])
+async def test_replica_that_was_shut_down_cleanly_is_not_cloned_again(
+    pair: Environment, kind: ReplicaMarkerKind
+) -> None:
+    await pair.settle()
+    primary, standby = pair.nodes
+    if kind is ReplicaMarkerKind.REWINDING:
+        await primary.power_off()
+        primary, standby = standby, primary
+        await pair.promote(primary)
+        await standby.start_standby()
+        await pair.wait_for_sync_standby(primary, standby)
+    await standby.stop()
+    assert control_data.read_marker(standby.cluster).note is kind
+    await primary.query("insert into r values (1)")  # The commit returns once the standby has been dropped.
+    standby.clear_history()
+
+    await standby.start_standby()
+    await pair.wait_until(lambda: standby.state is ReplicaState.IN_SYNC)
+
+    assert {ReplicaState.COPYING, ReplicaState.REWINDING}.isdisjoint(standby.states)
+    await primary.query("insert into r values (2)")
+    await wait_for_query(standby, "select count(*) = 2 from r")
+
+
+@pytest.mark.parametrize("is_clean_shutdown", [False, pytest.param(True, marks=pytest.mark.deep)])
+async def test_commits_of_a_replica_that_was_in_sync_are_quarantined_before_it_is_cloned_again(
+    is_clean_shutdown: bool,
+) -> None:
     async with create_environment(3) as env:
         await env.settle()
         primary, newer, stale = env.primary, env.sync_standby, env.async_standby
         await stale.power_off()
         await primary.query("insert into r values (1)")
-        await newer.power_off()
+        if is_clean_shutdown:
+            await wait_for_query(newer, "select count(*) = 1 from r")
+        await (newer.stop() if is_clean_shutdown else newer.power_off())
         await primary.power_off()
         await force_promotion(env, stale)
         assert stale.exits == []
