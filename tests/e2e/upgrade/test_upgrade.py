@@ -124,7 +124,7 @@ class UpgradeHarness:
     # ------------------------------------------------------------ Assertions
 
     def assert_active(self, group: str, node: str) -> None:
-        assert group_of(self.cluster.status(), group)["active"] == node
+        assert group_of(self.cluster.status(), group)["active"] == node, self.cluster.diagnostics()
 
     def assert_outage_at_most(self, group: str, since: float, seconds: float) -> None:
         self.probes[group].wait_answer(10)
