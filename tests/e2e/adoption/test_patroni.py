@@ -66,6 +66,7 @@ def test_servers_and_sessions_survive_an_adoption_and_its_reversal() -> None:
 def test_repeated_adoptions_keep_every_server_and_session(is_synchronous: bool) -> None:
     with patroni_lab(Setup(is_synchronous=is_synchronous)) as patroni:
         patroni.query("n1", "create unlogged table cache as select 42")
+        os.sync()  # All machines share one disk, so the writeback of the lab's setup would delay the commits.
         postmasters, missed = patroni.postmasters(), dict[str, list[float]](adoption=[], reversal=[], neither=[])
         for _ in range(adoption.ROUNDS):
             began = time.monotonic()
