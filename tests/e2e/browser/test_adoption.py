@@ -26,7 +26,7 @@ def test_page_follows_the_adoption_and_does_not_call_a_returned_service_down(bro
         with run_manager(lab.cluster, VIP, PORT) as link:
             page = context.new_page()
             page.goto(link)
-            expect(page.get_by_role("heading", name="Overview")).to_be_visible()
+            expect(page.get_by_role("navigation", name="Menu")).to_be_visible()
             visit(page, "/clusters/demo/groups/web")
             panel = page.get_by_role("region", name="Adoption from keepalived")
             expect(panel).to_contain_text("hasys manages the service")
