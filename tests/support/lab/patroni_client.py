@@ -11,6 +11,7 @@ import itertools
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, TextIO
 
 import asyncpg
@@ -53,8 +54,9 @@ async def watch(log: TextIO, servers: Sequence[str]) -> None:
                 sessions[host] = await asyncpg.connect(host=host, user="postgres", ssl=False, timeout=0.5)
             if await sessions[host].fetchval("select pg_is_in_recovery()", timeout=0.5):
                 return False
-            if wait_event := await sessions[host].fetchval(_SLOW_COMMIT, timeout=0.5):
-                print("waiting", time.monotonic(), wait_event, file=log)
+            with suppress(*_ERRORS):  # A failure of this query must not hide a primary.
+                if wait_event := await sessions[host].fetchval(_SLOW_COMMIT, timeout=0.5):
+                    print("waiting", time.monotonic(), wait_event, file=log)
             return True
         except _ERRORS:
             if session := sessions.pop(host, None):
