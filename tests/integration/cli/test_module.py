@@ -134,6 +134,14 @@ def test_invalid_parameter_is_refused_with_correction(hasys: Run, setting: str, 
     assert (result.exit_code, bool(re.search(message, result.stderr))) == (1, True), result.stderr
 
 
+def test_empty_value_of_a_parameter_that_does_not_apply_is_accepted(hasys: Run, tmp_path: Path) -> None:
+    """``hasys module test`` passes an empty value for every optional parameter that would be detected."""
+    file = tmp_path / "db.yaml"
+    result = hasys(*INSTALL_MARIADB, "--set", "config=local", "--set", "config-file=", "--out", file)
+    assert result.exit_code == 0, result.stderr
+    assert "kind: ConfigFile" not in file.read_text()
+
+
 def test_address_given_for_network_parameter_is_refused_with_its_network(hasys: Run) -> None:
     parameters = ("address=192.0.2.9/24", "cluster=15/main", "clients=192.0.2.9/24")
     result = hasys(

@@ -58,7 +58,7 @@ def resolve_values(
     missing = []
     for parameter in module.parameters:
         if not is_condition_met(parameter.when, values):
-            if parameter.name in explicit:
+            if explicit.get(parameter.name):  # An empty value asks for nothing.
                 condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
                 raise Refused(
                     msg(
