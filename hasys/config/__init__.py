@@ -9,7 +9,6 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.config.arbiter import ArbiterLocation
@@ -19,6 +18,7 @@ from hasys.model.detection import Detection
 from hasys.model.errors import Refused
 from hasys.model.telemetry_config import TelemetryConfig
 from hasys.model.timing import LEGACY_PROFILES, Timing
+from hasys.model.value_class import value_class
 
 API_PORT, RAFT_PORT, LEASE_PORT = 7411, 7412, 7413
 """The default ports of the gRPC API, consensus and the lease datagrams (UDP).
@@ -51,7 +51,7 @@ def endpoint(address: str, port: int) -> str:
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Member:
     """One member of the cluster, with the addresses at which the others reach it."""
 
@@ -122,7 +122,7 @@ class Member:
         return tuple(endpoint(address, self.api_port) for address in self.addresses)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class WatchdogConfig:
     """The settings with which the guard uses the machine's watchdog."""
 
@@ -135,7 +135,7 @@ class WatchdogConfig:
     """The kernel module that the guard loads if the device is missing, because nothing else loads it after a boot."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class LogConfig:
     """The log settings of this node's processes."""
 
@@ -147,7 +147,7 @@ class LogConfig:
     """The number of rotated files kept per process."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class HealthEndpointConfig:
     """The endpoint at which external load balancers check whether a group serves on this node."""
 
@@ -156,7 +156,7 @@ class HealthEndpointConfig:
     port: int = HEALTH_PORT
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class EtcdConfig:
     """The connection to an etcd that stores the state of the cluster."""
 
@@ -173,7 +173,7 @@ CONFIG_VARIABLE = "HASYS_NODE_CONFIG"
 """The environment variable in which an agent passes the path of its node.yaml to the commands of ``hasys run``."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class NodeConfig:
     """The validated contents of node.yaml. All paths are absolute."""
 
@@ -207,7 +207,7 @@ class NodeConfig:
     """The mode from :attr:`mode_file`, to which the fields above conform, or None if there is no such file."""
     replaced_policy: str = ""
     """With ``changed_mode``, the policy that node.yaml itself names."""
-    policy_step: StepNumber = StepNumber()  # noqa: RUF009  # immutable
+    policy_step: StepNumber = StepNumber()  # immutable
     """The step of a policy change with which the node entered that mode."""
     common_start: BootCommand | None = None
     common_stop: NodeCommand | None = None
@@ -316,7 +316,7 @@ class NodeConfig:
         return self.timing or LEGACY_PROFILES[self.profile]
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class BootCommand:
     """A command that this node runs once per boot before it takes any role. Durations are in seconds."""
 
@@ -331,7 +331,7 @@ class BootCommand:
     """
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class NodeCommand:
     """A command configured in node.yaml, with its timeout in seconds."""
 

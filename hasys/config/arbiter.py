@@ -7,12 +7,12 @@ text never contains a secret, so it may be logged.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from pathlib import PurePosixPath
 from urllib.parse import urlsplit
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
+from hasys.model.value_class import value_class
 
 DISK, NFS, SMB, S3 = "disk", "nfs", "smb", "s3"
 """The kinds of storage."""
@@ -26,7 +26,7 @@ _REGION = re.compile(r"[\w-]{1,64}", re.ASCII)
 _CREDENTIAL = re.compile(r"^\s*(?:export )?aws_(\w+)[ \t]*=[ \t]*(\S+)\s*$", re.IGNORECASE | re.MULTILINE | re.ASCII)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ArbiterLocation:
     """The storage that holds the locks. ``str`` returns the text that :func:`parse_location` accepts."""
 

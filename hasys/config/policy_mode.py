@@ -7,8 +7,10 @@ directory holds the node's mode and takes precedence. See docs/development/decis
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import NamedTuple
+
+from hasys.model.value_class import value_class
 
 MODE_FILE = "policy"
 """The name of the file in the data directory."""
@@ -24,7 +26,7 @@ LEASES = "leases"
 STAGES = ("", DISARMED, TOKENS, LEASES)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Mode:
     """The rules that a node or a leader follows."""
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -12,10 +11,11 @@ from hasys.config import Member
 from hasys.config.policy_mode import SETTING_KEYS, STAGES, Mode, StepNumber
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
+from hasys.model.value_class import value_class
 from hasys.util.files import ensure_private_directory, replace_file
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class SavedMode:
     """The mode that a node has entered, and follows after a reboot."""
 

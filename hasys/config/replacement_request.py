@@ -6,10 +6,10 @@ The survivor has no leader until that peer has joined, so its processes cannot l
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import ConfigRefused
+from hasys.model.value_class import value_class
 from hasys.util.certificate_validity import read_key_generation
 from hasys.util.files import replace_file
 
@@ -17,7 +17,7 @@ REQUEST_FILE = "peer-replacement"
 """The file in the survivor's data directory that holds the :class:`Replacement`."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Replacement:
     """A request to replace the peer. It takes effect when the survivor's certificate has its key generation."""
 

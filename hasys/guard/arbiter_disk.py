@@ -19,7 +19,7 @@ import os
 import struct
 import zlib
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -32,6 +32,7 @@ from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
 from hasys.lease.holder_actions import Effect
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
+from hasys.model.value_class import value_class
 
 AREA_BYTES = 32 * 1024
 """The size of one area, which is a multiple of every block size."""
@@ -42,7 +43,7 @@ _HEADER = struct.Struct(">8sII")
 _MAGIC = b"hasysarb"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ArbiterSlot:
     """Identifies the disk and assigns its areas to the two nodes. Both nodes must agree on these values."""
 

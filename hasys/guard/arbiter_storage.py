@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import struct
 import zlib
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
@@ -14,6 +13,7 @@ from hasys.guard.arbiter_disk import AREA_BYTES, TornWrite, decode_area, encode
 from hasys.lease.arbiter_records import Record, Write
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.value_class import value_class
 
 _MAGIC = b"hasysrec"
 _PREFIX = struct.Struct(">8sII")
@@ -22,7 +22,7 @@ _FIELDS = struct.Struct(">QQ?")
 """The fields of a record that precede its block."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class StorageSlot:
     """Identifies a node's place on a share or in a bucket."""
 

@@ -5,18 +5,19 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, TypeAlias
 
 from hasys.guard import json_fields
 from hasys.guard.json_fields import BadMessage
+from hasys.model.value_class import ordered_value_class
 from hasys.model.virtual_mac import is_unicast_mac
 
 _DEVICE = re.compile(r"\d{1,10}:\d{1,10}")
 _INTERFACE = re.compile(r"^[^\s/\"\\{};,*$@:]{1,15}$")
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class Address:
     """A virtual address on an interface. ``address`` is in canonical form and has no prefix length."""
 
@@ -24,7 +25,7 @@ class Address:
     address: str
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class AddressEntry:
     """A resource may add the address to the interface. The guard undoes this by deleting the address."""
 
@@ -43,7 +44,7 @@ class AddressEntry:
         return {"kind": "address", **location, **({"mac": self.mac} if self.mac else {})}
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class CgroupEntry:
     """A resource may run processes in the cgroup at the absolute ``path``. The guard undoes this by killing them."""
 
@@ -54,7 +55,7 @@ class CgroupEntry:
         return {"kind": "cgroup", "path": self.path, "resource": self.resource}
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class MountEntry:
     """A resource may mount the device at ``path``. This is undone once the kernel has released the disk."""
 
@@ -87,7 +88,7 @@ class MountEntry:
         return {"kind": "mount", "device": self.device, "path": self.path, "resource": self.resource, **identity}
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class FuseEntry:
     """A resource may serve a FUSE file system at ``path``. The guard undoes this by aborting the file system."""
 
@@ -98,7 +99,7 @@ class FuseEntry:
         return {"kind": "fuse", "path": self.path, "resource": self.resource}
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class StopEntry:
     """A resource may leave something that only its stop command undoes.
 
@@ -112,7 +113,7 @@ class StopEntry:
         return {"kind": "stop", "path": self.path, "resource": self.resource}
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class SharedAddressEntry:
     """A resource may serve its share of the clients of an address that the other nodes of a farm also serve.
 
@@ -140,7 +141,7 @@ class SharedAddressEntry:
         return {"kind": "shared", **location, **hashing}
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class RelayEntry:
     """A resource may answer for a farm's address on the interface and relay its frames to the other nodes.
 

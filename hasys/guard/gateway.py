@@ -9,7 +9,6 @@ import json
 import os
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +25,7 @@ from hasys.lease.wire import DatagramRefused
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.gateway_limits import MAX_GROUPS
+from hasys.model.value_class import value_class
 
 RECORDS_FILE = "gateway"
 """The name of the file in the data directory that holds the sole-owner records."""
@@ -66,7 +66,7 @@ def load_records(path: Path) -> RecordFile:
         ) from None
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GatewayDependencies:
     """What the ``gateway`` policy needs from the guard's environment."""
 

@@ -22,9 +22,10 @@ from hasys.guard.worker_thread import FileWriter
 from hasys.lease.holder import LeaseHolder
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.errors import Refused
+from hasys.model.value_class import value_class
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class CrashLogFile:
     """The writer of the crash log, and the content that the log had when this guard started."""
 

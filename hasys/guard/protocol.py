@@ -14,7 +14,7 @@ from __future__ import annotations
 import dataclasses
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from typing import Any, TypeAlias
 
 from hasys.guard import json_fields
@@ -22,6 +22,7 @@ from hasys.guard.fence_plan_entries import Address, PlanEntry, entry_from_json, 
 from hasys.guard.json_fields import BadMessage, is_bounded_integer, parse_object
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.value_class import value_class
 
 MAX_REPLY_BYTES = 4 * 1024 * 1024
 """The maximum length of a reply. The replies to status and hello list every group."""
@@ -34,7 +35,7 @@ PERMITTED, PENDING = "permitted", "pending"
 """The states of a plan: the current grant either names its group, epoch and version, or does not do so yet."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Hello:
     """The agent's first request, which identifies its process and its cgroup. A fence kills that cgroup first."""
 
@@ -44,7 +45,7 @@ class Hello:
     """The same as in :class:`ReportNetworkFaults`, if the agent already knows it."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class FilterAddresses:
     """Set the addresses to filter: those of every group for which this node is a candidate, even as a Standby.
 
@@ -54,7 +55,7 @@ class FilterAddresses:
     addresses: tuple[Address, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class StoreEndpoint:
     """A store and where it receives keep-alives. It has one address per network, in the order of the networks."""
 
@@ -63,7 +64,7 @@ class StoreEndpoint:
     port: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Stores:
     """Set the current stores of the cluster, which replace those in node.yaml. The list is never empty."""
 
@@ -72,7 +73,7 @@ class Stores:
     """The cluster level that all stores support (:mod:`hasys.model.cluster_level`)."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Plan:
     """What the agent is about to do for a group at an epoch. The guard persists the plan before it replies."""
 
@@ -85,7 +86,7 @@ class Plan:
     """The seconds after the end of the lease within which the disks must be released. Other nodes rely on this."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Permit:
     """Ask whether the group may start an action at this epoch now."""
 
@@ -93,7 +94,7 @@ class Permit:
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Release:
     """Report that everything of the group at this epoch and below has been undone.
 
@@ -104,7 +105,7 @@ class Release:
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Detach:
     """Release the group without undoing anything, because another cluster manager continues with it.
 
@@ -116,24 +117,24 @@ class Detach:
     addresses: tuple[Address, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Status:
     """Request the guard's complete state, for display to users."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ReportNetworkFaults:
     """Report all unhealthy interfaces for the keep-alives, replacing the previous report."""
 
     networks: tuple[InterfaceFault, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class PingReply:
     """The agent's answer to a ping, which shows that its event loop is running. The guard does not reply."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class StartOverride:
     """Start a quorum override, which holds the group without a majority (docs/development/decisions/0005).
 
@@ -147,7 +148,7 @@ class StartOverride:
     """Who requested the override and why, for the history."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class EndOverride:
     """End the quorum override of a group. Only root may send it."""
 
@@ -155,21 +156,21 @@ class EndOverride:
     cause: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class AckOverrideReports:
     """Acknowledge that the store has received every quorum override report up to this serial number."""
 
     serial: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class AckFenceReports:
     """Acknowledge that the store has received every fence report up to this serial number."""
 
     serial: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class StandbyGroup:
     """A group that this node would run in place of its Active."""
 
@@ -181,14 +182,14 @@ class StandbyGroup:
     """
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Standby:
     """List the groups for which this node is the Standby in a two-node cluster. The policy decides on takeovers."""
 
     groups: Mapping[str, StandbyGroup]
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class SetStandalone:
     """Set whether this node continues without the peer's replica of a group's data (two-node clusters only).
 
@@ -200,7 +201,7 @@ class SetStandalone:
     """The standalone flag. The field name is part of the wire format."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ReportServing:
     """Report whether the application of a farm instance serves clients. If not, all its buckets close immediately."""
 
@@ -210,7 +211,7 @@ class ReportServing:
     ready: bool
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ApplyPolicy:
     """Follow the mode that the agent has saved for this step of a policy change (docs/development/decisions/0049).
 

@@ -12,7 +12,6 @@ import struct
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
 from typing import Protocol
 
 from hasys.config import Member
@@ -24,6 +23,7 @@ from hasys.linux.router_frames import ETH_P_ALL, ETH_P_ARP, ETH_P_IP
 from hasys.model import arp
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.value_class import value_class
 
 SEARCH_SECONDS = 0.5
 """The interval at which the interface and the router's MAC address are looked up while no echo returns."""
@@ -86,7 +86,7 @@ class RouterConfig(Protocol):
     def members(self) -> Sequence[Member]: ...
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class RouterNetwork:
     """This node's interface in the router's subnet, and the addresses of both nodes there."""
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.guard.fence_plan_entries import MountEntry
@@ -17,6 +16,7 @@ from hasys.linux.disks.forced_unmount import FENCE, ReleaseResult
 from hasys.linux.disks.forked_worker import ForkedWorker, ProgressCallback
 from hasys.model import mount_table
 from hasys.model.coded_messages import concat, msg
+from hasys.model.value_class import value_class
 
 PROBE_WAIT_SECONDS = 0.02
 """How long the guard blocks for the result of a probe. A healthy disk answers many times over in this time."""
@@ -26,7 +26,7 @@ UNMOUNT_STALL_SECONDS = 2.0
 """The time without progress after which the unmounting process is reported as waiting for the disk."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ReleaseProgress:
     """The progress of releasing one disk."""
 

@@ -30,13 +30,14 @@ from hasys.lease.holder_actions import StaleEpoch
 from hasys.lease.holder_state import QuorumOverride, with_released_epoch
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 from hasys.util.files import ensure_private_directory, replace_file
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
 """A larger file counts as corrupt. In practice, even a plan of maximum size for every group needs less."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class StoredPlan:
     """A plan, together with the entries of the group's earlier plans that may still exist."""
 
@@ -72,7 +73,7 @@ class StoredPlan:
         return tuple(e for e in self.entries if isinstance(e, MountEntry))
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class AgentProcess:
     """The process that acts for groups. ``start_time`` distinguishes it from a later process with the same PID."""
 
@@ -81,7 +82,7 @@ class AgentProcess:
     cgroup: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class StoredOverride(QuorumOverride):
     """The persistent record of a quorum override (docs/development/decisions/0005)."""
 

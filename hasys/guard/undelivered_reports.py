@@ -8,14 +8,15 @@ guard of the next boot. The field names of the report classes are JSON keys.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 from typing import Any, TypeAlias, TypeVar
 
 from hasys.guard.json_fields import is_bounded_integer, message_codes_field, restore_message_codes
 from hasys.model.log_format import escape_to_one_line
+from hasys.model.value_class import value_class
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class OverrideReport:
     """A report that a quorum override started or ended."""
 
@@ -37,7 +38,7 @@ class OverrideReport:
     """In the report of an end, whether the leader took the group over while it kept running."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class FenceReport:
     """A report of what the guard did during a fence, or of what it found after a reset."""
 

@@ -11,11 +11,11 @@ import os
 import socket
 import struct
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
 
 from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.linux.netlink import ETHERNET, NLM_F_CREATE, Link, Netlink, Request, attribute
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import ordered_value_class
 
 _RTM_NEWNEIGH, _RTM_DELNEIGH, _NDA_LLADDR, _NUD_PERMANENT, _NTF_SELF = 28, 29, 2, 0x80, 0x02
 _NDMSG = struct.Struct("=BxxxiHBB")  # family, interface index, state, flags, type
@@ -25,7 +25,7 @@ _RESERVED = "@th,48,16"
 """Two bytes that are reserved in both messages."""
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class VirtualMac:
     """The virtual MAC address of a virtual IP on an existing interface."""
 

@@ -22,13 +22,13 @@ import struct
 import subprocess
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.config import WatchdogConfig
 from hasys.guard.event_loop import EventLoop
 from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import concat, msg
+from hasys.model.value_class import value_class
 
 IDLE_PET_SECONDS = 0.5
 """The interval between pets while nothing is held."""
@@ -140,7 +140,7 @@ def read_sysfs_value(device: Path, attribute: str) -> int:
     return int(value) if value.isdecimal() else 0
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class WatchdogCallbacks:
     """The calls from the watchdog to the guard."""
 

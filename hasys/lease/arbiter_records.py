@@ -15,16 +15,16 @@ in docs/development/decisions/0047.
 from __future__ import annotations
 
 from collections.abc import Generator
-from dataclasses import dataclass
 from typing import Any, TypeAlias, TypeVar
 
 from hasys.lease.disk_lock import ClaimBlock, DiskRound
+from hasys.model.value_class import value_class
 
 CHECKS_TO_RECOVER = 16
 """The number of consecutive checks that must pass after a stale read before the storage is used again."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Record:
     """A node's block as it is stored on a share or in a bucket."""
 
@@ -36,14 +36,14 @@ class Record:
     block: ClaimBlock
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Read:
     """A request for a node's newest intact record. The answer is the record or None, and the tag of the object."""
 
     node: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Write:
     """A request to store a record durably in one of this node's areas. The answer is the new tag.
 
@@ -55,7 +55,7 @@ class Write:
     tag: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ReadClock:
     """A request for the time on the local clock."""
 

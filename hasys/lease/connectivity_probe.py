@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from hasys.lease.wire import (
@@ -26,6 +25,7 @@ from hasys.lease.wire import (
     encode_json,
     verify_signed,
 )
+from hasys.model.value_class import value_class
 
 MAGIC = b"HSP1"
 _HEADER = struct.Struct(">4sBB8sQ")
@@ -44,7 +44,7 @@ class NetworkPath(NamedTuple):
     """Whether the probe uses the largest packet that the network claims to carry."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ProbeRequest:
     """A probe on one path. ``lost`` lists the paths on which the most recent probes went unanswered."""
 
@@ -54,7 +54,7 @@ class ProbeRequest:
     lost: frozenset[NetworkPath] = frozenset()
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ProbeReply:
     """The reply to the request with the same number."""
 

@@ -25,14 +25,15 @@ Coordination" (the delay).
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 
 from hasys.model.timing import add_clock_drift_margin
+from hasys.model.value_class import value_class
 
 _DISTANT_PAST = float("-inf")
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class LockClaim:
     """A node's claim on the lock of one group."""
 
@@ -43,7 +44,7 @@ class LockClaim:
     """Whether the node continues without the peer's replica, which lacks every write acknowledged from now on."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ClaimBlock:
     """The block that one node writes to the disk."""
 
@@ -59,7 +60,7 @@ class ClaimBlock:
     """The key generation of the machine that wrote the block. See :mod:`hasys.model.key_generation`."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class DiskRound:
     """The result of one round on the disk, in which a node writes its own block and then reads both blocks."""
 

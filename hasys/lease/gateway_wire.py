@@ -21,13 +21,14 @@ import hashlib
 import hmac
 import struct
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import IntFlag
 from functools import lru_cache
 
 from hasys.lease.wire import DatagramRefused
 from hasys.model import key_generation
 from hasys.model.gateway_limits import MAX_GROUPS
+from hasys.model.value_class import value_class
 
 MAGIC = b"HSGW"
 MAX_TTL_SECONDS = 3_600.0
@@ -61,7 +62,7 @@ class GroupState(IntFlag):
     """Its replica may have acknowledged writes that the receiver's replica lacks."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Heartbeat:
     """One guard's message to the other. A nonce of 0 means that there is none."""
 
@@ -89,7 +90,7 @@ class Heartbeat:
         return self.groups.get(group_key(group), GroupState.RETAINED if self.is_truncated else GroupState(0))
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Echo:
     """A guard's message to itself through the router."""
 

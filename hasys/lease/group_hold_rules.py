@@ -9,11 +9,11 @@ simulations check that nothing outside it ever happens. The safety arguments are
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import Enum, Flag, auto
 
 from hasys.config import ALONE_ALLOWED, ARBITER, GATEWAY, SAFE
 from hasys.config.policy_mode import LEASES, Mode
+from hasys.model.value_class import value_class
 
 LOCK_LIFETIME_TTLS = 5
 """The lifetime of an arbiter lock, in TTLs.
@@ -79,7 +79,7 @@ class ReassignmentCondition(Enum):
     FRESH_REPORT = "the guard reported that nothing of the group is left; the new right lasts one TTL from that report"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class HoldRule:
     """How one kind of right to run a group is given, extended and ended under one policy."""
 

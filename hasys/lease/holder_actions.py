@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 
 from hasys.model.errors import Refused
+from hasys.model.value_class import value_class
 
 
 class StaleEpoch(Refused):
     """The epoch was released or a newer one is known, so the request can never be allowed."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Permit:
     """The plan with this epoch and version may act: unblock its addresses until ``until`` and allow its processes."""
 
@@ -22,7 +22,7 @@ class Permit:
     until: float
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Extend:
     """Each of these already permitted groups may continue until the given time.
 
@@ -32,7 +32,7 @@ class Extend:
     until: Mapping[str, float]
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Revoke:
     """Give the group up now: fence it, persist its released epoch, and then call ``LeaseHolder.on_released``."""
 
@@ -41,21 +41,21 @@ class Revoke:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class LeaseValidityChanged:
     """The node's lease became valid or expired. A node can have a lease that names no group."""
 
     valid: bool
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GrantIgnored:
     """The grant was not used. ``reason`` is ``unknown nonce``, ``older`` or ``not mine``, and is only counted."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class OverrideRenewalStopped:
     """A leader's grant arrived, so the quorum override no longer renews itself.
 
@@ -66,7 +66,7 @@ class OverrideRenewalStopped:
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class TokenAcquired:
     """This node now has the group's ownership token.
 
@@ -78,7 +78,7 @@ class TokenAcquired:
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class TokenDropped:
     """A leader reports that this node has no role in the group, so the ownership token must go.
 
@@ -89,7 +89,7 @@ class TokenDropped:
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class SetBuckets:
     """Open the ``owned`` buckets of a farm instance and close all others.
 
@@ -102,7 +102,7 @@ class SetBuckets:
     """The buckets in which no other live node has connections."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class SplitBrainDetected:
     """Both nodes have had the right to run the group, which the policy should prevent. ``loser`` stops it."""
 

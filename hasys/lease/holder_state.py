@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from hasys.lease.group_hold_rules import HoldBasis
 from hasys.lease.holder_actions import Effect, LeaseValidityChanged, StaleEpoch, TokenAcquired, TokenDropped
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 
 _DISTANT_PAST = float("-inf")
 _MAX_RELEASED_EPOCHS = 512
@@ -20,7 +21,7 @@ _RELEASED_EPOCHS_BYTES = 24_000
 """The space in a keep-alive that released epochs may use. The remainder is needed for the held groups."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class PlannedGroup:
     """The part of the agent's plan for a group on which the lease depends."""
 
@@ -28,7 +29,7 @@ class PlannedGroup:
     version: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class QuorumOverride:
     """A right to run a group without a majority, which this node gave itself at an epoch above all it knows.
 
@@ -42,7 +43,7 @@ class QuorumOverride:
     """True until a leader answers. From then on, the override depends on the leader's grants."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class HeldGroup:
     """A group that this node may act for, either now or as soon as its plan arrives."""
 
@@ -57,7 +58,7 @@ class HeldGroup:
     """Set if the group is held by a quorum override or a takeover."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class HolderState:
     """The state that must survive a restart of the guard, but not a reboot of the machine."""
 

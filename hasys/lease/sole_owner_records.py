@@ -7,10 +7,12 @@ once it is certainly on the disk, and it must be reported for as long as it may 
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
-from dataclasses import dataclass, field
+from dataclasses import field
+
+from hasys.model.value_class import value_class
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class RecordFile:
     """The content of the file in which a node keeps its records."""
 

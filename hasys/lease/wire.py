@@ -16,13 +16,13 @@ import math
 import operator
 import struct
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, NoReturn
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.farm_bucket_sets import from_hex, to_hex
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.value_class import value_class
 
 MAX_DATAGRAM_BYTES = 60_000
 """Longer datagrams are refused before any parsing."""
@@ -66,7 +66,7 @@ class DatagramRefused(Refused):
         self.reason = reason
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GuardHealth:
     """A guard's report on its own health. It is used for display and placement, and never confers a right."""
 
@@ -99,7 +99,7 @@ UNKNOWN_HEALTH = GuardHealth(armed=False)
 """The health of a guard that has not reported yet."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class KeepAlive:
     """A guard's periodic report that it is alive, which groups it holds, and which it has released."""
 
@@ -149,7 +149,7 @@ class KeepAlive:
     """The ``Grant.share_seq`` of the newest grant of buckets accepted in the term of ``confirmed``, or 0 if none."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Grant:
     """Permission for a node to act for the named groups.
 
@@ -201,7 +201,7 @@ class Grant:
         return self.term
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class LeaderHint:
     """The reply of a store that is not the leader, naming the leader if it is known.
 

@@ -14,8 +14,10 @@ import struct
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import NamedTuple
+
+from hasys.model.value_class import value_class
 
 NETLINK_ROUTE = 0
 NLMSG_ERROR, NLMSG_DONE = 2, 3
@@ -51,7 +53,7 @@ MAX_DUMP_ATTEMPTS = 20
 """The number of attempts to get a dump that no concurrent change interrupts."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Link:
     """A network interface."""
 
@@ -73,7 +75,7 @@ class Link:
     """Set by ``ip link property add ... altname``."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class InterfaceAddress:
     """An address on an interface, in canonical form."""
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import ipaddress
 import struct
-from dataclasses import dataclass
 from functools import lru_cache
+
+from hasys.model.value_class import value_class
 
 REQUEST, REPLY = 1, 2
 ETHERTYPE = 0x0806
@@ -16,7 +17,7 @@ _HEADER = struct.Struct("!HHBBH")
 _ETHERNET_IPV4 = (1, 0x0800, 6, 4)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ArpClaim:
     """The claim of an ARP frame that an IP address belongs to a MAC address."""
 

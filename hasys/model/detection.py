@@ -7,10 +7,11 @@ docs/development/decisions/0051.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from hasys.model.coded_messages import msg
 from hasys.model.timing import PROFILES, InvalidTiming, Timing, format_seconds
+from hasys.model.value_class import value_class
 
 MIN_INTERVAL_SECONDS = 0.05
 MIN_MISSES = 2
@@ -24,7 +25,7 @@ _TOLERANCE_SECONDS = 0.005
 """The largest difference between two detection times that is due to the rounding of the TTL."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Detection:
     """A heartbeat interval in seconds, and the number of consecutive heartbeats that may be missed."""
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
+
+from hasys.model.value_class import value_class
 
 MANAGER_UNIT = "hasys-manager.service"
 DATA_DIRECTORY = "/var/lib/private/hasys-manager"
@@ -11,7 +13,7 @@ DATA_DIRECTORY = "/var/lib/private/hasys-manager"
 SETTINGS_FILE = "/etc/hasys-manager/protection.json"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ManagerProtection:
     """The addresses of a protected manager, and the options of its service."""
 
@@ -48,7 +50,7 @@ class ManagerProtection:
         return tuple(filter(None, (self.hostname, self.address, *self.nodes, *self.nodes.values())))
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ManagerCheck:
     """The request to check whether a node can run the manager that now runs on ``source``."""
 

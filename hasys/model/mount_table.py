@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import field
+
+from hasys.model.value_class import value_class
 
 MOUNTINFO_PATH = "/proc/self/mountinfo"
 """The mount table of the calling process's mount namespace."""
@@ -17,7 +19,7 @@ PROCESSES_LINE = '{"processes": true}'
 """The line with which ``hasys.guard.unmount`` reports that a process blocks the unmount."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Mount:
     """One entry of the mount table. Two entries are equal if they show the same file system at the same mount point."""
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 
 
 class FaultLevel(IntEnum):
@@ -51,7 +51,7 @@ class LostTraffic(StrEnum):
     LARGE_PACKETS = " with large packets"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class PathFault:
     """A fault on the way to one address of a member. Its string form is stored in ``NodeStatus.cut``."""
 
@@ -89,7 +89,7 @@ def describe_path_fault(token: str) -> str:
     return token
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class InterfaceFault:
     """A fault of one network interface, as seen by its node. The field names are part of the guard's protocol."""
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 
 PROMETHEUS_PORT = 7414
 """The default port of the Prometheus endpoint."""
@@ -16,7 +16,7 @@ MIN_PUSH_SECONDS, MAX_PUSH_SECONDS = 1.0, 3600.0
 """The bounds of the interval between two pushes."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class TelemetryConfig:
     """The telemetry settings of a node. The Prometheus endpoint, the OTLP endpoint or both are set."""
 

@@ -10,9 +10,10 @@ request was sent.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import fields, replace
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 
 RHO = 0.01
 """The largest assumed rate error of a monotonic clock (1%)."""
@@ -29,7 +30,7 @@ class InvalidTiming(ValueError):
         """The setting that is wrong: ``timing``, ``profile`` or ``detection``."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Timing:
     """The timing values of a cluster, in seconds. :meth:`check` must pass before they are used.
 

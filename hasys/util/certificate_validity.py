@@ -10,13 +10,13 @@ import datetime
 import ipaddress
 import math
 import time
-from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
 
 from hasys.model import key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
+from hasys.model.value_class import value_class
 
 EXPIRY_WARNING_SECONDS = 60 * 86_400.0
 """How long before a certificate expires the warnings begin."""
@@ -30,7 +30,7 @@ _SERIAL_NUMBER = b"\x55\x04\x05"
 """The object identifier 2.5.4.5, an attribute of a subject."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Validity:
     """The validity period of a certificate, in seconds since 1970."""
 

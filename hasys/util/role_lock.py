@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import json
 import os
-from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.value_class import value_class
 from hasys.portable import files as portable_files
 from hasys.portable import host
 from hasys.util.files import ensure_private_directory
@@ -24,7 +24,7 @@ class AlreadyRunning(Refused):
     """Another process on this node already has this role, such as store, agent or guard."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ProcessIdentity:
     """Identifies one process, and distinguishes it from every later process with the same PID."""
 
@@ -50,7 +50,7 @@ class ProcessIdentity:
         return ProcessIdentity.of_live_process(self.pid) == self
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class LockRecord:
     """The content of a role's lock file."""
 

@@ -11,7 +11,6 @@ import socket
 import struct
 from collections.abc import Collection, Mapping
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux.netlink import (
@@ -28,6 +27,7 @@ from hasys.linux.netlink import (
 )
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import multicast_mac
+from hasys.model.value_class import value_class
 from hasys.util.files import replace_file
 
 REQUIRED_SETTINGS = {18: 2, 19: 1, 30: 1}
@@ -40,7 +40,7 @@ IPV6_SETTING_PATH = "/proc/sys/net/ipv6/conf/{}/drop_unicast_in_l2_multicast"
 _SIOCADDMULTI, _SIOCDELMULTI = 0x8931, 0x8932
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class _FarmInterface:
     """The original kernel settings and the farm addresses of one network interface that carries a farm."""
 

@@ -12,8 +12,9 @@ import os
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
+
+from hasys.model.value_class import value_class
 
 SYS = Path("/sys")
 DEV = Path("/dev")
@@ -23,7 +24,7 @@ _UNCLAIMED_ERRNOS = frozenset({errno.EMEDIUMTYPE, errno.ENOMEDIUM, errno.EROFS, 
 """The errors that a driver returns only after it found no other claim: DRBD Secondary, empty drive, broken disk."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Disk:
     """A block device, as it was when its mount was planned."""
 

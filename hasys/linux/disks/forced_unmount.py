@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from enum import Enum
 from typing import Protocol
+
+from hasys.model.value_class import value_class
 
 RETRY_DELAYS_SECONDS = (0.005, 0.01, 0.02, 0.05, 0.1, 0.25)
 """The delays between successive rounds. The last one repeats."""
@@ -52,7 +53,7 @@ class ReleaseResult(Enum):
     IN_USE = "in use"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ReleasePolicy:
     """How forcefully a disk may be unmounted: whether to kill its users or shut its file system down."""
 

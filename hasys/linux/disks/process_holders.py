@@ -16,12 +16,12 @@ import struct
 import sys
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux import procfs, syscalls
 from hasys.model import compat
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 
 PROC = Path("/proc")
 _AT_FDCWD, _AT_STATX_DONT_SYNC, _STATX_MNT_ID = -100, 0x4000, 0x1000
@@ -32,7 +32,7 @@ if sys.platform != "win32":  # Commands that also run on Windows import this mod
     _libc = ctypes.CDLL(None, use_errno=True)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class HolderCriteria:
     """The mounts, devices and namespaces by which a process counts as keeping a disk in use."""
 
@@ -46,7 +46,7 @@ class HolderCriteria:
     """The numbers of block devices that a process has opened directly."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class HolderProcess:
     """A process that holds the disk. ``start_time`` distinguishes it from a later process with the same PID."""
 
@@ -60,7 +60,7 @@ class HolderProcess:
         )
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class OpenFile:
     """A file that a process has open."""
 
