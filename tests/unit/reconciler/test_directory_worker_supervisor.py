@@ -10,7 +10,7 @@ from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role
 from hasys.directories.worker_client import WorkerGone
 from hasys.model.in_sync_set import CopySet
-from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
+from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, LivenessProbe, WorkerSupervisor
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.replicated_directory import mount_points
 from hasys.v1 import objects_pb2 as pb
@@ -70,3 +70,48 @@ async def test_worker_that_exits_on_request_is_not_reported_as_broken(monkeypatc
     with anyio.move_on_after(RETRY_SECONDS / 2):
         await supervisor._supervise(anyio.CancelScope(), anyio.Event())
     assert reports == reported
+
+
+class SlowWorker(UnresponsiveWorker):
+    """A worker connection that can be canceled before it sends, like a real one."""
+
+    async def send(self, message):
+        await anyio.lowlevel.checkpoint()
+        await super().send(message)
+
+
+@pytest.fixture
+async def supervisor(monkeypatch):
+    """Return a supervisor that is connected to the worker of a secondary replica."""
+    context = SimpleNamespace(
+        local=SimpleNamespace(can_take_over=False, is_two_node=False, node="n1"),
+        cache=SimpleNamespace(groups={}, nodes={}),
+        has_won_takeover=lambda group: False,
+        is_overridden=lambda group: False,
+    )
+    created = WorkerSupervisor(context, "shop")
+    settings = control_protocol.Settings("c/shop", "shop", "n1", (), {}, "", "", "", "")
+    monkeypatch.setattr(created, "directories", list)
+    monkeypatch.setattr(created, "ensure_running", lambda: None)
+    monkeypatch.setattr(created, "_build_settings", lambda: settings)
+    created._connection, created._sent_settings = SlowWorker(), settings
+    created.state = control_protocol.State(Role.RECEIVING)
+    return created
+
+
+async def test_worker_is_promoted_after_a_spec_change_has_canceled_the_first_order(supervisor):
+    with anyio.CancelScope() as scope:
+        scope.cancel()
+        await supervisor.serve("files", 1, lambda state, error: None)
+    with anyio.move_on_after(60):
+        await supervisor.serve("files", 1, lambda state, error: None)
+    assert [type(message) for message in supervisor._connection.received] == [control_protocol.Promote]
+
+
+async def test_probe_that_was_canceled_before_it_was_sent_is_sent_again(supervisor):
+    probe, connection, settings = LivenessProbe(), supervisor._connection, supervisor._sent_settings
+    with anyio.CancelScope() as scope:
+        scope.cancel()
+        await probe.check(connection, settings)
+    await anyio.sleep(60)
+    assert (await probe.check(connection, settings), connection.received) == ("", [settings])

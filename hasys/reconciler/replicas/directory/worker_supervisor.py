@@ -89,9 +89,9 @@ class LivenessProbe:
         now = anyio.current_time()
         waited = 0.0 if self._probed_at is None else now - self._probed_at
         if self._probed_at is None:
-            self._probed_at = now
             with suppress(WorkerGone):
                 await connection.send(settings)
+            self._probed_at = now  # Only now, because a canceled probe gets no response.
         return (
             msg(
                 "agent_directory.disk_unresponsive",
@@ -475,11 +475,14 @@ class WorkerSupervisor:
                 )
                 self._notify_and_report_status()
                 return
-            self._write_ordered = True
+            self._write_ordered, is_sent = True, False
             try:
-                await connection.send(order)
-            except WorkerGone:
-                self._write_ordered = False
+                with suppress(WorkerGone):
+                    await connection.send(order)
+                    is_sent = True
+            finally:
+                if not is_sent:  # A change of the spec cancels the caller, and the next driver must repeat the order.
+                    self._write_ordered = False
         elif state.role != Role.IDLE:
             self._write_ordered = True  # A previous agent gave the order.
         elif state.trouble and any(map(self.is_serving, self._paths)):
