@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -13,6 +13,7 @@ from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_nodes import (
@@ -36,6 +37,7 @@ DRAIN_TIMEOUT_SECONDS = 600.0
 RELEASE_TIMEOUT_SECONDS = 60.0
 """Time limit for this node to release everything of the groups that have moved."""
 _POLL_SECONDS = 0.2
+_RUNNING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 
 DirectoryFactory = Callable[[api.ListMembersResponse], Path]
 """Creates the directory with a new member's keys and settings, given the current members, and returns its path."""
@@ -161,7 +163,12 @@ def check_no_group_stranded(name: str, groups: Iterable[pb.Group]) -> None:
 
 
 async def drain_node(client: Client, name: str, reason: str) -> None:
-    """Move all groups off the node. Raises :class:`Refused` if a group cannot move."""
+    """Move all groups off the node, and wait until those that were running have started elsewhere.
+
+    Raises :class:`Refused` if a group cannot move or fails to start, and :class:`TimedOut`.
+    """
+    views = (await client.status()).groups
+    running = {view.name for view in views if view.active == name and view.phase in _RUNNING_PHASES}
     spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=reason)
     operation = await run_operation(client, spec, DRAIN_TIMEOUT_SECONDS)
     if operation.status.state == "Failed":
@@ -172,6 +179,31 @@ async def drain_node(client: Client, name: str, reason: str) -> None:
                 message=get_prose(operation.status, "message"),
             )
         )
+    if running:
+        await _wait_until_started_elsewhere(client, name, running)
+
+
+async def _wait_until_started_elsewhere(client: Client, node: str, groups: Collection[str]) -> None:
+    """Wait for the groups of a drained node. Until they run again, it may be the only node on which they work."""
+    deadline = asyncio.get_running_loop().time() + DRAIN_TIMEOUT_SECONDS
+    while True:
+        views = (view for view in (await client.status()).groups if view.name in groups and not view.stopped)
+        if not (pending := [view for view in views if view.phase not in _RUNNING_PHASES]):
+            return
+        failed = [view for view in pending if view.phase == Phase.FAILED]
+        if failed or asyncio.get_running_loop().time() > deadline:
+            view = (failed or pending)[0]
+            raise (Refused if failed else TimedOut)(
+                msg(
+                    "member_workflow.not_started_elsewhere",
+                    "group {group} has not started on another node, so {node} remains a member: {reason}; fix this "
+                    "before you run the command again, or run 'hasys undrain {node}'",
+                    group=view.name,
+                    node=node,
+                    reason=get_prose(view, "reason") or view.phase,
+                )
+            )
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 async def remove_from_groups(client: Client, name: str, on_progress: ProgressCallback, successor: str = "") -> None:
