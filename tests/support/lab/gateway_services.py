@@ -139,7 +139,9 @@ class DatabaseService(Service):
         inside = Path("/var/lib/postgresql", entry.relative_to(machine.disk / "var-lib-postgresql"))
         pg_ctl = f"/usr/lib/postgresql/{(entry / 'PG_VERSION').read_text().strip()}/bin/pg_ctl -s -D {inside}"
         query = f"psql -h /tmp -p {INSPECTION_PORT} -XAtqc 'select n from t'"
-        script = f"cd / && {pg_ctl} -l /dev/null start && {query} && {pg_ctl} stop"
+        # pg_ctl returns while the server still replays its WAL.
+        wait = f"timeout 60 sh -c 'until pg_isready -q -h /tmp -p {INSPECTION_PORT}; do sleep 0.2; done'"
+        script = f"cd / && {pg_ctl} -l /dev/null start && {wait} && {query} && {pg_ctl} stop"
         return machine.run("runuser", "-u", "postgres", "--", "sh", "-c", script, timeout=WAIT_SECONDS)
 
 
