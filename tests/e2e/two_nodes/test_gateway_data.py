@@ -59,8 +59,19 @@ def without_divergence(pair: GatewayServices) -> Iterator[tuple[str, str]]:
         service.forget_requests()
     yield nodes
     active, _ = pair.settle()
-    assert [service.missing(active) for service in pair.services] == [set()] * len(pair.services)
+    for service in pair.services:
+        missing = service.missing(active)
+        assert not missing, describe_missing(pair, service, active, missing)
     assert observe() == before
+
+
+def describe_missing(pair: GatewayServices, service: Service, node: str, missing: set[int]) -> str:
+    """Describe missing requests in enough detail to tell a loss from a group that has just left the node."""
+    return (
+        f"{node} lacks {len(missing)} requests to {service.group}, from {min(missing)} to {max(missing)}; "
+        f"its last is {max(service.stored(node))}\n{pair.cluster.hasys('events', '--limit', '60')}"
+        f"{pair.cluster.diagnostics()}"
+    )
 
 
 def assert_no_answers(pair: GatewayServices) -> None:
