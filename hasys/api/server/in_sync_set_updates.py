@@ -14,6 +14,7 @@ from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.assignment_check import explain_not_assigned
 from hasys.config import TAKEOVER_POLICIES
 from hasys.lease.policy_change import PolicyRecord
+from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
@@ -25,13 +26,46 @@ from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
 
-def check_peer_has_reported(request: api_pb2.ChangeCopySetRequest, view: ClusterView | None) -> None:
-    """Raise ``Refused`` if a node of a two-node cluster must not become the primary yet. The agent asks again."""
-    group = view.groups.get(request.group) if view is not None and view.two_node_takeover else None
-    if view is not None and group is not None and may_peer_have_diverged(request.node, group, view):
-        raise Refused(
-            msg("agent_directory.waiting_for_peer", "waiting to learn whether the other node wrote without quorum")
+class PeerReports:
+    """Holds back a new primary of two nodes until the leader knows whether the other node has continued alone.
+
+    A node takes over only while there is no leader, so a report that an earlier leader stored proves nothing. The agent
+    of the other node repeats its report for as long as a new primary is due.
+    """
+
+    def __init__(self) -> None:
+        self._leaderships: dict[str, dict[str, float]] = {}
+        """For each group and node, the start of the leadership under which the node last reported its replica."""
+
+    def record(self, request: api_pb2.ReportRequest, view: ClusterView | None) -> None:
+        """Note a report that is stored. ``view`` is that of the moment at which it arrived."""
+        if view is None:
+            return
+        for report in request.copies:
+            if report.status.HasField("directory") and report.key.group in view.groups:
+                self._leaderships.setdefault(report.key.group, {})[request.node] = view.leader_since
+
+    def check(self, request: api_pb2.ChangeCopySetRequest, view: ClusterView | None, level: int) -> None:
+        """Raise ``Refused`` if the node must not become the primary yet. The agent asks again.
+
+        ``level`` is the cluster level. Older agents do not repeat their reports.
+        """
+        if view is None or not view.two_node_takeover or (group := view.groups.get(request.group)) is None:
+            return
+        record, leaderships = group.record.directories, self._leaderships.get(group.name, {})
+        is_awaited = (
+            level >= cluster_level.MIGRATION_LEVEL
+            and record.epoch < request.epoch
+            and not record.is_forced_by_user(request.node)
+            and any(
+                node != request.node and group.find_candidate(node) and leaderships.get(node) != view.leader_since
+                for node in record.members
+            )
         )
+        if is_awaited or may_peer_have_diverged(request.node, group, view):
+            raise Refused(
+                msg("agent_directory.waiting_for_peer", "waiting to learn whether the other node wrote without quorum")
+            )
 
 
 def plan_in_sync_set_change(

@@ -25,7 +25,7 @@ from hasys.api.server.call_context import CallContext, CommandWriter, committed_
 from hasys.api.server.config_audit_events import audit_event_mutations, has_same_spec
 from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
 from hasys.api.server.event_list import count_expired_after_cursor, select_events
-from hasys.api.server.in_sync_set_updates import check_peer_has_reported, plan_in_sync_set_change
+from hasys.api.server.in_sync_set_updates import PeerReports, plan_in_sync_set_change
 from hasys.api.server.major_version_updates import is_version_change, plan_version_change
 from hasys.api.server.promotion_updates import plan_promotion_change
 from hasys.api.server.replica_record_updates import plan_record_change, plan_record_replacement
@@ -85,6 +85,7 @@ class ResourcesService:
         self._metrics = metrics
         self._newest_statuses: dict[str, tuple[str, float]] = {}
         """The session and the send time of each node's newest report that had statuses."""
+        self._peer_reports = PeerReports()
         self._initial_mode, self._in_etcd = Mode(policy), in_etcd
         self._delays = DelayEstimator(time.monotonic)
 
@@ -374,6 +375,7 @@ class ResourcesService:
             self._metrics.put(request.node, request.figures)
         receipt = self._build_report_context(request, call)
         self._discard_outdated_statuses(request)
+        view = self._get_view() if request.copies and self._policy.mode.policy else None
 
         async def write(part: int) -> api_pb2.ReportResponse:
             refused, mutations = plan_report_mutations(request, call.caller, self._machine, receipt)
@@ -383,6 +385,7 @@ class ResourcesService:
             return api_pb2.ReportResponse(resource_version=version, refused=refused)
 
         response = await retry_write_on_errors(write, Conflict, NotFound)
+        self._peer_reports.record(request, view)
         response.pause = self._machine.count("Node") // MAX_REPORTS_PER_SECOND
         return response
 
@@ -422,7 +425,7 @@ class ResourcesService:
 
         async def write(part: int) -> api_pb2.ChangeCopySetResponse:
             if self._policy.mode.policy and request.HasField("begin"):
-                check_peer_has_reported(request, self._get_view())
+                self._peer_reports.check(request, self._get_view(), self._machine.cluster_level)
             mutation, response = plan_in_sync_set_change(request, self._machine, self._policy)
             if mutation is not None:
                 await self._writer.write(call, [mutation], part=part)

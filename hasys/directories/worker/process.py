@@ -190,9 +190,10 @@ class Worker:
 
     def _build_state(self) -> State:
         opened, primary = self._opened, self._primary
+        metadata = opened.metadata_file.metadata if opened is not None and opened.metadata_file.initialized else None
         if opened is None or self._receiver is None:
-            return State(Role.IDLE, trouble=self._error)
-        metadata = opened.metadata_file.metadata if opened.metadata_file.initialized else None
+            # The inspection can take minutes, and no other node may start unaware that this one has continued alone.
+            return State(Role.IDLE, notes=metadata if metadata and metadata.since else None, trouble=self._error)
         directories = opened.settings.directories
         if primary is None:
             apply_error = self._receiver.async_receiver.apply_error if self._receiver.async_receiver else ""

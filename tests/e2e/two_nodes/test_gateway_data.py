@@ -88,6 +88,24 @@ def test_directory_is_taken_over_with_every_acknowledged_write() -> None:
             pair.wait_for_answers()
 
 
+@pytest.mark.deep
+def test_former_active_waits_for_the_slow_report_of_a_peer_that_wrote_alone() -> None:
+    with lab_or_skip() as lab:
+        pair = GatewayServices(lab, [DirectoryService])
+        with without_divergence(pair) as (active, standby):
+            pair.cluster.machine(active).drop()
+            pair.wait_for_answers()
+            lab.power_off(standby)
+            lab.heal()
+            assert_no_answers(pair)
+            lab.power_on(standby)
+            machine = pair.cluster.machine(standby)
+            until(lambda: machine.processes("hasys.directories"), WAIT_SECONDS, "the directory worker to start")
+            worker = machine.freeze("hasys.directories")
+            assert_no_answers(pair)
+            machine.thaw(worker)
+
+
 @pytest.fixture(scope="module")
 def pair() -> Iterator[GatewayServices]:
     with lab_or_skip() as lab:

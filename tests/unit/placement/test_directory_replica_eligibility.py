@@ -247,3 +247,9 @@ def test_group_moves_at_an_epoch_that_the_new_node_has_not_released() -> None:
     n2 = replace(view.nodes["n2"], seen=replace(view.nodes["n2"].seen, released={"shop": 7}))
     assignment = decide(replace(view, nodes={**view.nodes, "n2": n2}), NOW).groups["shop"].assignment
     assert (assignment.node, assignment.epoch) == ("n2", 8)
+
+
+def test_rebooted_replica_is_not_permitted_while_a_peer_that_wrote_alone_is_being_inspected() -> None:
+    group = make_group(reports={"n1": DirectoryReplica(f"{BOOT}.8", INTACT), "n2": DirectoryReplica("", WROTE_ALONE)})
+    stored = decide(replace(make_view(group), two_node_takeover=True), NOW).groups["shop"].directories
+    assert (set(stored.members), stored.permitted) == ({"n2"}, "")

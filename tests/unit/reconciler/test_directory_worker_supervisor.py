@@ -8,8 +8,10 @@ import pytest
 
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role
+from hasys.directories.worker.process import Worker
 from hasys.directories.worker_client import WorkerGone
-from hasys.model.in_sync_set import CopySet
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.reconciler.replicas.directory.message_conversion import to_replica_status
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, LivenessProbe, WorkerSupervisor
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.replicated_directory import mount_points
@@ -56,7 +58,7 @@ async def test_hung_worker_is_abandoned_only_if_killed_or_another_replica_exists
 async def test_worker_that_exits_on_request_is_not_reported_as_broken(monkeypatch, role, reported):
     """Otherwise a start that follows a stop is refused until the next worker has reported."""
     reports = []
-    reporter = SimpleNamespace(set_replica_status=lambda ref, status: reports.append(status.state))
+    reporter = SimpleNamespace(set_replica_status=lambda ref, status, since: reports.append(status.state))
     supervisor = WorkerSupervisor(
         SimpleNamespace(local=SimpleNamespace(can_take_over=False), reporter=reporter), "shop"
     )
@@ -115,3 +117,35 @@ async def test_probe_that_was_canceled_before_it_was_sent_is_sent_again(supervis
         await probe.check(connection, settings)
     await anyio.sleep(60)
     assert (await probe.check(connection, settings), connection.received) == ("", [settings])
+
+
+async def test_report_is_repeated_unchanged_until_the_other_node_has_become_the_primary(monkeypatch):
+    reports, group = [], pb.Group()
+    group.status.assignment.node, group.status.assignment.epoch = "n1", 2
+    group.status.directories.members["n2"], group.status.directories.epoch = "life", 1
+    async with anyio.create_task_group() as tasks:
+        context = SimpleNamespace(
+            local=SimpleNamespace(can_take_over=True, node="n2"),
+            cache=SimpleNamespace(groups={"shop": group}),
+            reporter=SimpleNamespace(set_replica_status=lambda *report: reports.append(str(report))),
+            tasks=tasks,
+        )
+        supervisor = WorkerSupervisor(context, "shop")
+        monkeypatch.setattr(supervisor, "directories", lambda: [pb.ReplicatedDirectory()])
+        supervisor.state, supervisor._is_held_stopped = control_protocol.State(Role.RECEIVING, "life"), True
+        supervisor._notify_and_report_status()
+        supervisor.ensure_running()
+        supervisor.ensure_running()
+        await anyio.sleep(2.5 * RETRY_SECONDS)
+        group.status.directories.epoch = 2
+    assert reports == [reports[0]] * 4
+
+
+@pytest.mark.parametrize("since", [0, 3])
+def test_replica_that_is_being_inspected_reports_that_it_has_continued_alone(since):
+    metadata = ReplicaMetadata(copies=CopySet({"n2": "life"}, "n2", generation=70), since=since)
+    opened = SimpleNamespace(metadata_file=SimpleNamespace(initialized=True, metadata=metadata))
+    state = Worker._build_state(SimpleNamespace(_opened=opened, _primary=None, _receiver=None, _error="inspecting"))
+    status = to_replica_status(state, state.trouble, False, {}, 0.0)
+    assert (status.state, status.directory.life, status.directory.notes.since) == ("Broken", "", since)
+    assert status.directory.HasField("notes") == bool(since)

@@ -269,7 +269,8 @@ def to_replica_status(
     """
     if state is None or not state.life:
         reason = error or msg("agent_directory.worker_not_running", "the directory worker is not running")
-        status = pb.CopyStatus(state="Broken", directory=pb.DirectoryCopy())
+        notes = replica_metadata_message(state.notes) if state is not None and state.notes is not None else None
+        status = pb.CopyStatus(state="Broken", directory=pb.DirectoryCopy(notes=notes))
         set_reported_prose(status, message=reason)
         return status
     metadata = state.notes if state.notes is not None and state.notes.copies.generation else None

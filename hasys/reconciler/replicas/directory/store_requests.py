@@ -353,7 +353,7 @@ class StoreRequestHandler:
 
     def _update_local_in_sync_flag(self, state: State) -> None:
         record, node = self._cached_record(), self._context.local.node
-        metadata = state.notes
+        metadata = state.notes if state.life else None
         # A node that took over must be able to start the group again after a reboot, which ends its incarnation.
         is_in_sync = metadata is not None and (
             metadata.is_in_sync(node, state.life, record) or metadata.has_unreported_primary_role(node, record)

@@ -17,6 +17,7 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
+from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, Settings, State
@@ -245,6 +246,9 @@ class WorkerSupervisor:
         self._idle = anyio.Event()
         self._idle.set()
         self._last_report: tuple[float, pb.CopyStatus | None] = (0.0, None)
+        self._reported_since = Timestamp()
+        """The time of the last report. With it, a repetition changes nothing in the store."""
+        self._is_repeating_report = False
         self._has_files = False
         self._owners: Mapping[str, str] = {}
         self._inspected: tuple[str, int] = "", 0
@@ -289,6 +293,9 @@ class WorkerSupervisor:
     def ensure_running(self) -> None:
         """Start supervising the worker if necessary, and send it any changed settings."""
         self._requests.reconcile(self.state)
+        if not self._is_repeating_report and self._is_report_awaited():
+            self._is_repeating_report = True
+            self._context.tasks.start_soon(self._repeat_report)
         if self._is_held_stopped:
             return
         if self._idle.is_set():
@@ -296,6 +303,25 @@ class WorkerSupervisor:
             self._context.tasks.start_soon(self._supervise, self._scope, self._idle)
         elif self._connection is not None and self._build_settings() != self._sent_settings:
             self._context.tasks.start_soon(self._send_settings)
+
+    def _is_report_awaited(self) -> bool:
+        """Return whether the other of two nodes is due to become the primary, which needs a current report."""
+        local, group = self._context.local, self._context.cache.groups.get(self.group)
+        if not local.can_take_over or group is None or not self.directories():
+            return False
+        assignment, record = group.status.assignment, group.status.directories
+        is_due = assignment.node not in ("", local.node) and record.epoch < assignment.epoch
+        return is_due and not assignment.stopped and local.node in record.members
+
+    async def _repeat_report(self) -> None:
+        """Repeat the last report, because a leader trusts only those that it has received itself."""
+        try:
+            while self._is_report_awaited():
+                if (status := self._last_report[1]) is not None:
+                    self._queue_report(status)
+                await anyio.sleep(RETRY_SECONDS)
+        finally:
+            self._is_repeating_report = False
 
     async def suspend_supervision(self) -> None:
         """Stop supervising the worker. It keeps running but is no longer restarted."""
@@ -693,10 +719,14 @@ class WorkerSupervisor:
         ):
             return
         self._last_report = now, status
+        self._reported_since.GetCurrentTime()
+        self._queue_report(status)
+
+    def _queue_report(self, status: pb.CopyStatus) -> None:
         loaded = {directory.name for directory in self.state.directories} if self.state is not None else set()
         for directory in self.directories():
             if loaded and directory.metadata.name not in loaded:
                 continue  # The worker loads this directory when the group next starts.
             status_copy = pb.CopyStatus()
             status_copy.CopyFrom(status)
-            self._context.reporter.set_replica_status(ref_of(directory), status_copy)
+            self._context.reporter.set_replica_status(ref_of(directory), status_copy, self._reported_since)
