@@ -406,10 +406,10 @@ def resolve_divergence(record: CopySet, metadata: Iterable[ReplicaMetadata]) -> 
 
     This is the counterpart of :func:`merge_offline_changes`. Call it only while no node writes and the metadata of all
     replicas is available. If both nodes continued, the set of the primary in ``record`` wins, and the other node's
-    files are quarantined.
+    files are quarantined. A permit that the leader issued without that metadata is withdrawn, but not a user's choice.
     """
     newer = [meta.copies for meta in metadata if meta.since and meta.newest_in_sync_set(record) is meta.copies]
-    if not newer or not record.members or record.permitted:
+    if not newer or not record.members or record.is_forced_by_user(record.permitted):
         return record
     chosen = max(newer, key=lambda copies: (_is_same_primary(record, copies), copies.generation))
     return replace(chosen, generation=max(copies.generation for copies in newer) + 1 + OFFLINE_GENERATION_STEP)

@@ -221,3 +221,11 @@ def test_stale_first_copy_does_not_override_only_replica_modified_since_deletion
     with pytest.raises(Refused, match=pattern("in_sync_set.first_copy_unmodified", names="n2")):
         initial_set(metadata, first="n1")
     assert set(initial_set(metadata, first="n2").members) == {"n2"}
+
+
+def test_late_report_of_writes_outranks_a_permit_after_a_reboot_but_not_a_forced_failover() -> None:
+    alone = replace(RECORD, members={"n2": "b"}, writer="n2", generation=RECORD.generation + 70)
+    wrote_alone = ReplicaMetadata("d", alone, since=RECORD.generation)
+    assert resolve_divergence(RECORD.permit_out_of_sync_primary("n1", {"n1": "new"}), [wrote_alone]).writer == "n2"
+    forced = RECORD.force_primary("n1")
+    assert resolve_divergence(forced, [wrote_alone]) is forced
