@@ -169,10 +169,12 @@ class Servers:
         return until(poll, WAIT_SECONDS, f"{group} to be redundant", every=1)
 
     def diagnostics(self) -> str:
-        """Return the status, the latest events and the end of each running machine's journal and PostgreSQL log."""
+        """Return the status, the latest events and the end of each running machine's journal and other logs."""
         running = [machine for machine in self.machines.values() if machine.machine.on]
         commands = [(machine, "journalctl -n 25 --no-pager -o cat") for machine in running]
         commands += [(machine, "tail -n 40 /var/log/postgresql/*.log 2>/dev/null") for machine in running]
+        worker_logs = "find /run/hasys -name directories.log -exec tail -n 40 {} +"
+        commands += [(machine, worker_logs) for machine in running]
         commands += [
             (machine, "timeout 15 hasys status; timeout 15 hasys events --limit 25") for machine in running[:1]
         ]
