@@ -89,11 +89,13 @@ class CheckpointManager:
 
     def on_durable(self, node: str, name: bytes) -> None:
         """Record that a checkpoint is durable on a node, and drop or merge the segments that are no longer needed."""
-        if name not in self._segment_names:
+        if name not in self._segment_names or node not in self.nodes:
             return
         if self.is_durable_on(node, name):
             return  # a later checkpoint completed first
         self._durable_by_node[node] = name
+        for departed in self._durable_by_node.keys() - self.nodes:  # Its segment is about to be dropped.
+            del self._durable_by_node[departed]
         if node == self._replica.node and name == self._segment_names[-1]:
             self.dirty = bool(self.cover)
         oldest = min(
