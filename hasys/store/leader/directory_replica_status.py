@@ -86,9 +86,11 @@ def _is_unusable(report: pb.CopyStatus, incarnation: str) -> bool:
     """Return whether a directory replica that is recorded as in sync reports that it cannot serve.
 
     ``incarnation`` is the one that the in-sync set lists for it. A replica starts a new incarnation whenever it may
-    have lost unsynced writes.
+    have lost unsynced writes. Without metadata, it is that of a reinstalled machine.
     """
-    return report.state == "Broken" or (report.directory.notes.modified and report.directory.life != incarnation)
+    replica = report.directory
+    is_blank = bool(incarnation and replica.life) and not replica.HasField("notes")
+    return report.state == "Broken" or ((replica.notes.modified or is_blank) and replica.life != incarnation)
 
 
 def _owner_mismatch(primary: pb.CopyStatus | None, replica: pb.CopyStatus | None) -> str:

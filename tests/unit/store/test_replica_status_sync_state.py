@@ -18,6 +18,11 @@ def test_modified_replica_is_not_in_sync_until_set_accepts_its_incarnation(incar
     assert (n1.state, n1.why) == (state, "a file changed" if state == "Broken" else "")
 
 
+def test_new_machine_is_not_in_sync_because_the_set_still_lists_its_predecessor() -> None:
+    n1, _ = build_views(n1=pb.CopyStatus(state="Receiving", directory=pb.DirectoryCopy(life="next")))
+    assert n1.state == "Behind"
+
+
 def test_replica_under_inspection_is_not_in_sync() -> None:
     n1, _ = build_views(n1=pb.CopyStatus(state="Broken", message="checking"))
     assert (n1.state, n1.why) == ("Broken", "checking")
