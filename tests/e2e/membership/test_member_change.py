@@ -14,9 +14,11 @@ import pytest
 import yaml
 
 from hasys.config import API_PORT
+from hasys.directories.protocol.connected_replica_state import ReplicationLimits
 from hasys.guard import client as guard_client
 from hasys.lab.cluster import CommandFailed, address_manifest, group_manifest, hasys_command
 from hasys.lab.shell import until
+from tests.support.lab.environment import pause
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.replicated_directory import PATH, VIP, directory_workload
 from tests.support.messages import has_message, pattern
@@ -64,6 +66,25 @@ def test_empty_replacement_of_the_first_server_receives_every_write_and_the_old_
         assert acknowledged <= {int(line) for line in (n4.disk / "srv/journal").read_text().split()}
         until(lambda: workload.acknowledged() - acknowledged, 20, "n4 to serve the client")
         assert VIP not in cluster.machine("n1").run("ip", "address")
+
+
+@pytest.mark.deep
+def test_group_keeps_running_through_the_checkpoints_after_its_running_server_was_replaced() -> None:
+    with directory_workload(firstCopy="n1") as workload:
+        cluster = workload.cluster
+        command = ("member", "replace", "n1", "n4", "--address", "10.77.0.9,10.78.0.9", "--out", str(cluster.folder))
+        with pytest.raises(CommandFailed, match=pattern("member_workflow.not_voting", node="n4")):
+            cluster.hasys(*command, "--timeout", "10ms")
+        config = str(cluster.folder / "n4/node.yaml")
+        n4 = cluster.lab.machine("n4", 9, (*hasys_command(), "node", "run", "--config", config))
+        (n4.disk / "srv").mkdir()
+        n4.run("mount", "--bind", str(n4.disk / "srv"), PATH)
+        cluster.hasys(*command, timeout=90)
+        cluster.wait_running("shop", "n4")
+        pause(2 * ReplicationLimits().checkpoint_interval + 2)
+        assert "ResourceFailed" not in cluster.hasys("events")
+        assert workload.replica_states() == {"n2": "InStep", "n4": "Writing"}
+        assert not workload.missing("n2")
 
 
 @pytest.mark.deep
