@@ -205,6 +205,9 @@ class Guard:
             networks=self.networks or (),
             disk_failed=self._node_problem.startswith(DISK_FAILURE_PREFIX)
             and self.persistent_state.level >= cluster_level.DISK_FAILED,
+            takeover_groups=self.takeover.ready_groups(self.now())
+            if self.persistent_state.level >= cluster_level.TAKEOVER_READINESS
+            else None,
         )
 
     def set_network_faults(self, faults: tuple[InterfaceFault, ...]) -> None:

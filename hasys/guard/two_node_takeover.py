@@ -97,6 +97,17 @@ class TwoNodeTakeover:
             for group in groups
         ]
 
+    def ready_groups(self, now: float) -> tuple[str, ...] | None:
+        """Return the groups that this node would take over if its peer failed now, or None without such a policy."""
+        if self._gateway is not None:
+            return tuple(self._gateway.armed_groups()) if self._gateway.lease.until > now else ()
+        if self._locks is not None:
+            return tuple(filter(self._locks.is_ready_to_take_over, sorted(self._locks.standbys)))
+        if self._holder.policy != ALONE_ALLOWED:
+            return None
+        is_ready = self._state.persistent.up_to_date and not self._holder.is_disarmed
+        return tuple(sorted(self.standbys)) if is_ready else ()
+
     def owns_whole_farm(self, farm: str, now: float) -> bool:
         """Return whether the policy gives this node every client of a farm that both nodes serve."""
         if (locks := self._locks or self._gateway) is not None:

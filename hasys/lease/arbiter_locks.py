@@ -148,11 +148,12 @@ class ArbiterLocks:
         holder, table = self.holder, self.claim_table
         if table.is_lock_held(group) or (group in table.claims and group not in holder.tokens()):
             return holder.is_isolated(now)
-        if holder.is_disarmed:
-            return False
-        peer_idle = now - table.peer_changed_at >= table.lifetime
-        up_to_date = self.up_to_date and not table.is_peer_standalone(group)
-        return up_to_date and peer_idle and holder.is_isolated(now) and not holder.is_group_held_or_releasing(group)
+        is_peer_inactive = now - table.peer_changed_at >= table.lifetime and holder.is_isolated(now)
+        return self.is_ready_to_take_over(group) and is_peer_inactive and not holder.is_group_held_or_releasing(group)
+
+    def is_ready_to_take_over(self, group: str) -> bool:
+        """Return whether takeovers are enabled and this node has missed nothing that the peer did with the group."""
+        return self.up_to_date and not self.holder.is_disarmed and not self.claim_table.is_peer_standalone(group)
 
     def _peer_instances(self) -> set[str]:
         """Return the peer's instances of the farms that this node also serves."""

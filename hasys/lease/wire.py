@@ -84,6 +84,8 @@ class GuardHealth:
     """The unhealthy interfaces, as the agent reported them."""
     disk_failed: bool = False
     """Whether the store exited because its disk rejects writes. ``message`` then has the store's explanation."""
+    takeover_groups: tuple[str, ...] | None = None
+    """The groups that this guard would take over without a leader, or None if it does not report them."""
 
     @property
     def watchdog_timeout(self) -> float:
@@ -330,10 +332,14 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
             _sanitize_text(h.version),
             _sanitize_text(h.message),
         ]
-        if h.networks or h.disk_failed:  # omitted if empty, so that older stores understand the rest
-            health.append([_encode_fault(fault) for fault in h.networks[:_MAX_NETWORKS]])
-        if h.disk_failed:
-            health.append(True)
+        faults = [_encode_fault(fault) for fault in h.networks[:_MAX_NETWORKS]]
+        # Trailing fields are omitted if they are empty, so that older stores understand the rest.
+        if h.takeover_groups is not None:
+            health += [faults, h.disk_failed, h.takeover_groups]
+        elif h.disk_failed:
+            health += [faults, True]
+        elif faults:
+            health.append(faults)
         optional: list[Any] = (
             []
             if message.retained is None
@@ -498,8 +504,8 @@ class _BodyDecoder(JsonDecoder):
             self.fixed_length_list(self.body, 11, None, "", [], False, _NO_FARMS)
         )
         share_seq, instances = self.fixed_length_list(farms, 2)
-        armed, watchdog, lag, agent, version, message, networks, disk_failed = self.fixed_length_list(
-            health, 8, [], False
+        armed, watchdog, lag, agent, version, message, networks, disk_failed, takeover_groups = self.fixed_length_list(
+            health, 9, [], False, None
         )
         term, seq, micros = (0, 0, 0) if confirmed is None else map(self.number, self.fixed_length_list(confirmed, 3))
         return KeepAlive(
@@ -509,6 +515,7 @@ class _BodyDecoder(JsonDecoder):
             GuardHealth(
                 self.flag(armed), self.text(watchdog), self.seconds(lag), self.flag(agent), self.text(version),
                 self.text(message), self.interface_faults(networks), self.flag(disk_failed),
+                None if takeover_groups is None else tuple(map(self.text, self.bounded_list(takeover_groups))),
             ),
             self.rows(overrides, self.number, self.flag),
             None if retained is None else self.rows(retained, self.number),

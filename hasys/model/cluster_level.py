@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+TAKEOVER_READINESS = 27
+"""Keep-alives can report which groups the guard of a two-node cluster is ready to take over."""
 MIGRATION_LEVEL = 26
 """The cluster supports OCF agents, placement rules, fencing levels and the adoption of a running service."""
 FAILOVER_OPTIONS = 25
@@ -70,7 +72,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = MIGRATION_LEVEL
+HIGHEST_FEATURE_LEVEL = TAKEOVER_READINESS
 """The highest level of a feature or an operation type in this module."""
 
 

@@ -100,6 +100,8 @@ class NodeObservation:
     """Whether the node keeps running when it can neither reach a leader nor release a disk."""
     disk_failed: bool = False
     """Whether the node reports that its store's disk rejects writes. ``message`` gives the reason."""
+    takeover_groups: tuple[str, ...] | None = None
+    """The groups that the guard would take over without a leader, or None if it does not report them."""
     connected: bool = True
     """Whether the node's store responds to the leader's store. True if the node has no store.
 

@@ -17,6 +17,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import Phase
 from hasys.placement import adoptions, directory_replica_eligibility, farm_relays, group_rules, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import with_node_unreachable
 
 STABLE_SECONDS = 5.0
@@ -88,6 +89,27 @@ def explain_no_takeover(group: Group, view: ClusterView) -> str:
             for node in others
         ),
     )
+
+
+def explain_standby_not_ready(group: Group, view: ClusterView) -> str:
+    """Return a reason if the Standby of a two-node cluster has yet to report that it would take the group over.
+
+    A Standby becomes ready up to a second after the leader sees no other obstacle. Its report applies only to the
+    current placement, so predictions must not use this function. Groups that never fail over automatically are not
+    reported.
+    """
+    is_automatic = not (group.manual or group.record.paused or explain_maintenance(group, view))
+    if not view.two_node_takeover or group.farm or not is_automatic or not _is_serving(group):
+        return ""
+    for name, node in voting_members(view).items():
+        ready = node.seen.takeover_groups
+        if name != group.assignment.node and ready is not None and group.name not in ready:
+            return msg("placement.standby_not_ready", "{node} is not yet ready to take over", node=name)
+    return ""
+
+
+def _is_serving(group: Group) -> bool:
+    return group.phase in (Phase.RUNNING, Phase.DEGRADED)
 
 
 def predict_anchor_failover(group: Group, view: ClusterView) -> str:
@@ -182,7 +204,7 @@ def reconcile(builder: DecisionBuilder) -> None:
     }
     voters_changed_at = max((changed_at[name] for name in voting_members(builder.view)), default=builder.now)
     for name, group in list(builder.groups.items()):
-        if len(group.candidates) < 2 or group.phase not in (Phase.RUNNING, Phase.DEGRADED) or group.is_moving:
+        if len(group.candidates) < 2 or not _is_serving(group) or group.is_moving:
             continue
         node_times = (changed_at[candidate.node] for candidate in group.candidates if candidate.node in changed_at)
         group_times = (group.seen.epoch_since, group.seen.phase_since, *(finding.since for finding in group.findings))

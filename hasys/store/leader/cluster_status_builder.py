@@ -33,7 +33,7 @@ from hasys.model.timing import add_clock_drift_margin
 from hasys.placement import group_rules, network_fault_failover, promotable_eligibility
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
-from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant
+from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant, explain_standby_not_ready
 from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
 from hasys.store import cluster_policy
@@ -344,12 +344,12 @@ class StatusBuilder:
         alone = (
             msg("group_status.etcd_full", "etcd is full, so a failover could not be recorded")
             if inputs.store_full
-            else explain_not_redundant(info, view)
+            else explain_not_redundant(info, view) or explain_standby_not_ready(info, view)
         )
         set_prose(result, reason=reason, hindered=hindered, alone=alone, differences=info.differences)
         result.redundant = not alone
         result.only_differences = bool(alone and info.differences) and not (
-            inputs.store_full or explain_no_takeover(info, view)
+            inputs.store_full or explain_no_takeover(info, view) or explain_standby_not_ready(info, view)
         )
         result.notable_differences = sum(
             not item.is_breaking and item.acceptance is None for item in differences.evaluate(group)

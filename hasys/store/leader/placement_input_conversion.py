@@ -64,6 +64,7 @@ def observation_of(facts: NodeFacts) -> model.NodeObservation:
         watchdog=health.watchdog_timeout,
         stays_up=facts.cannot_self_fence,
         disk_failed=health.disk_failed,
+        takeover_groups=health.takeover_groups,
     )
 
 

@@ -348,3 +348,20 @@ def test_node_restored_from_a_snapshot_loses_no_write_of_its_peer(tmp_path: Path
         assert set() < service.missing(winner) <= service.quarantined(loser)
         assert count_events(pair, service, "SplitBrain")
         assert count_events(pair, service, "WritesDiverged")
+
+
+@pytest.mark.deep
+def test_group_fails_over_as_soon_as_the_status_calls_it_redundant() -> None:
+    with lab_or_skip() as lab:
+        pair = GatewayServices(lab, [DirectoryService])
+        (service,) = pair.services
+        active, standby = pair.settle()
+        for _ in range(4):
+            assert pair.cluster.wait_redundant(service.group, WAIT_SECONDS) == active
+            lab.power_off(active)
+            pause(1)  # Answers may still be on their way to the client.
+            pair.wait_for_answers()
+            assert not service.missing(standby)
+            lab.power_on(active)
+            pair.cluster.wait_ready(WAIT_SECONDS)
+            active, standby = standby, active

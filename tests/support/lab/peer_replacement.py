@@ -12,9 +12,6 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-import anyio
-
-from hasys.guard import client as guard_client
 from hasys.lab.cluster import hasys_command
 from hasys.lab.database import Writer
 from hasys.lab.machine import Machine
@@ -95,14 +92,6 @@ class Pair:
 
         self.wait_for_clients()
         self.wait(is_in_sync, f"all groups to run on {active} and to be in sync")
-        # Under gateway, the Standby is armed a moment after the status shows the groups as redundant.
-        self.wait(lambda: anyio.run(self._is_armed, peer_of(active)), "the Standby to be armed")
-
-    async def _is_armed(self, node: str) -> bool:
-        """Return whether the node would take every group over, if the policy is ``gateway``."""
-        async with guard_client.connect(self.machines[node].root / f"run/hasys/demo-{node}/guard.sock") as connection:
-            gateway = (await connection.status()).get("gateway")
-        return gateway is None or set(gateway["armed"]) == set(self.groups)
 
     def _database_roles(self) -> set[tuple[str, str]]:
         """Return the primary and the synchronous standby according to each node's own record."""

@@ -409,6 +409,13 @@ def test_node_never_takes_over_after_peer_continued_without_leader(standby: Arbi
     assert standby.arbiter_disk.blocks["n1"].claims == {}
 
 
+def test_standby_is_not_ready_while_the_peer_writes_alone(standby: ArbiterHarness) -> None:
+    assert standby.guard.takeover.ready_groups(standby.loop.time) == ("web",)
+    standby.arbiter_disk.blocks["n2"] = peer_block(1000, web=LockClaim(3, owned=True, standalone=True))
+    standby.run_for(2.0, leader=True, peer=True)
+    assert standby.guard.takeover.ready_groups(standby.loop.time) == ()
+
+
 def test_no_takeover_when_peer_was_never_seen_on_disk() -> None:
     """If the two nodes were configured with different disks, each would appear to be alone on its own."""
     harness = ArbiterHarness()

@@ -9,13 +9,14 @@ import pytest
 
 from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.gateway import GatewayDependencies, load_records
-from hasys.guard.protocol import Plan, StandbyGroup
+from hasys.guard.protocol import Plan, StandbyGroup, StoreEndpoint
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.gateway_lease import SILENCE_TTLS, PairLease
 from hasys.lease.gateway_rights import GatewayRights
 from hasys.lease.gateway_wire import Echo, GatewayCodec, GroupState, Heartbeat, group_key
 from hasys.lease.sole_owner_records import RecordFile, SoleOwnerRecords
 from hasys.lease.wire import DatagramRefused
+from hasys.model.cluster_level import TAKEOVER_READINESS
 from hasys.model.errors import Refused
 from hasys.model.gateway_limits import MAX_GROUPS
 from tests.support.guard.fakes import KEY, TIMING, FakeFileWriter, GuardHarness
@@ -188,6 +189,19 @@ def test_router_that_filters_heartbeats_gets_no_echoes_until_it_forwards_again(p
     pair.advance_without_leader(2 * TIMING.ttl)
     status = pair.gateway.to_json()
     assert (status["offered"], status["problem"]) == (["web"], "")
+
+
+def test_keepalive_names_a_standby_group_only_while_the_node_is_armed_for_it(pair):
+    def reported(state):
+        pair.peer_groups["mail"] = GroupState.RETAINED | GroupState.RUNNING | state
+        pair.advance(TIMING.ttl, web=(1, 1), db=(1, 1))
+        return pair.sockets.sent[-1].health.takeover_groups
+
+    pair.guard.takeover.standbys = {"mail": StandbyGroup(5)}
+    assert reported(GroupState.OFFERED) is None, "an older store would reject the keep-alive"
+    pair.guard.set_stores([StoreEndpoint("n1", ("10.0.0.1",), 7413)], TAKEOVER_READINESS)
+    assert reported(GroupState.OFFERED) == ("mail",)
+    assert reported(GroupState.RECORD) == ()
 
 
 def test_standby_reports_a_group_that_the_active_does_not_offer(pair):

@@ -55,6 +55,14 @@ def test_takeover_starts_after_isolation_timeout_and_survives_power_loss(
     assert standby.disk.content == {"web": epoch}
 
 
+def test_standby_is_ready_only_after_it_has_met_a_leader(standby: TokenHarness) -> None:
+    assert standby.guard.takeover.ready_groups(standby.loop.time) == ("web",)
+    booted = TokenHarness({}, policy="alone-allowed")
+    booted.guard.takeover.standbys = {"web": StandbyGroup(5)}
+    booted.advance_isolated(1.0)
+    assert booted.guard.takeover.ready_groups(booted.loop.time) == ()
+
+
 def test_operator_override_leaves_no_ownership_token() -> None:
     harness = TokenHarness({}, policy="alone-allowed")
     epoch = harness.guard.start_override("web", 5, "by root")

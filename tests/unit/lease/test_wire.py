@@ -44,6 +44,7 @@ healths = st.builds(
     texts,
     st.lists(faults, max_size=4).map(tuple),
     st.booleans(),
+    st.none() | st.lists(names, max_size=20).map(tuple),
 )
 keepalives = st.one_of(
     st.builds(
@@ -119,6 +120,8 @@ def test_keepalive_round_trips_with_ages_rounded_up(message: KeepAlive) -> None:
     assert (decoded.instances, decoded.share_seq) == (message.instances, message.share_seq)
     assert decoded.health.message == message.health.message
     assert decoded.health.networks == message.health.networks
+    assert decoded.health.disk_failed == message.health.disk_failed
+    assert decoded.health.takeover_groups == message.health.takeover_groups
     if message.confirmed_age is not None:
         assert decoded.confirmed_age is not None
         assert 0 <= decoded.confirmed_age - message.confirmed_age + 1e-9 < 2e-6

@@ -10,7 +10,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Role
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.displayed_node_role import role_of
-from hasys.placement.group_redundancy_check import STABLE_SECONDS, explain_not_redundant
+from hasys.placement.group_redundancy_check import STABLE_SECONDS, explain_not_redundant, explain_standby_not_ready
 from tests.proofs import proves
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
@@ -81,6 +81,28 @@ def test_a30_peer_of_two_nodes_gives_redundancy_only_with_automatic_takeover(oth
     assert explain_not_redundant(WEB, safe)
     view = replace(safe, two_node_takeover=True)
     assert explain_not_redundant(WEB, view) == (f"n2: {reason}" if reason else "")
+
+
+RUNNING = replace(WEB.record, phase=Phase.RUNNING)
+
+
+@pytest.mark.parametrize(
+    ("reported", "group", "is_waiting"),
+    [
+        ((), replace(WEB, record=RUNNING), True),
+        (("db",), replace(WEB, record=RUNNING), True),
+        (("web",), replace(WEB, record=RUNNING), False),
+        (None, replace(WEB, record=RUNNING), False),
+        ((), replace(WEB, record=RUNNING, manual=True), False),
+        ((), replace(WEB, record=replace(RUNNING, paused=True)), False),
+        ((), replace(WEB, record=replace(RUNNING, phase=Phase.STOPPED)), False),
+    ],
+)
+def test_peer_of_two_nodes_must_report_that_it_is_ready(reported, group: Group, is_waiting: bool) -> None:
+    nodes = make_node("n1", 100.0, takeover_groups=()), make_node("n2", 100.0, takeover_groups=reported)
+    view = replace(make_view("default", *nodes), uses_tokens=True, two_node_takeover=True)
+    expected = english("placement.standby_not_ready", node="n2") if is_waiting else ""
+    assert explain_standby_not_ready(group, view) == expected
 
 
 def test_a30_lost_redundancy_is_reported_with_reason_once_stable() -> None:
