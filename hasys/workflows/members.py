@@ -13,7 +13,7 @@ from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
-from hasys.model.placement_records import Phase
+from hasys.model.placement_records import NodeState, Phase
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_nodes import (
@@ -167,8 +167,7 @@ async def drain_node(client: Client, name: str, reason: str) -> None:
 
     Raises :class:`Refused` if a group cannot move or fails to start, and :class:`TimedOut`.
     """
-    views = (await client.status()).groups
-    running = {view.name for view in views if view.active == name and view.phase in _RUNNING_PHASES}
+    running = _groups_to_restart(await client.status(), name)
     spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=reason)
     operation = await run_operation(client, spec, DRAIN_TIMEOUT_SECONDS)
     if operation.status.state == "Failed":
@@ -181,6 +180,17 @@ async def drain_node(client: Client, name: str, reason: str) -> None:
         )
     if running:
         await _wait_until_started_elsewhere(client, name, running)
+
+
+def _groups_to_restart(status: api.StatusResponse, node: str) -> set[str]:
+    """Return the groups that run on the node and, if an earlier call has drained it, those that have yet to start."""
+    if any(view.name == node and view.state == NodeState.DRAINED for view in status.nodes):
+        return {
+            view.name
+            for view in status.groups
+            if node in view.nodes and (view.active == node or view.phase not in (*_RUNNING_PHASES, Phase.STOPPED))
+        }
+    return {view.name for view in status.groups if view.active == node and view.phase in _RUNNING_PHASES}
 
 
 async def _wait_until_started_elsewhere(client: Client, node: str, groups: Collection[str]) -> None:

@@ -19,11 +19,12 @@ RUNNING_ON_N1 = api.GroupView(name="db", active="n1", phase="Running")
 class ScriptedCluster:
     """A client whose status shows one view of a group after another. The last view stays."""
 
-    def __init__(self, *views: api.GroupView) -> None:
-        self.views = list(views)
+    def __init__(self, *views: api.GroupView, state: str = "Ready") -> None:
+        self.views, self.node = list(views), api.NodeView(name="n1", state=state)
 
     async def status(self) -> api.StatusResponse:
-        return api.StatusResponse(groups=[self.views.pop(0) if len(self.views) > 1 else self.views[0]])
+        group = self.views.pop(0) if len(self.views) > 1 else self.views[0]
+        return api.StatusResponse(nodes=[self.node], groups=[group])
 
 
 @pytest.fixture(autouse=True)
@@ -55,4 +56,20 @@ async def test_drain_fails_if_the_group_starts_nowhere_else(monkeypatch, phase, 
 async def test_drain_does_not_wait_for_a_group_that_was_not_running() -> None:
     cluster = ScriptedCluster(view("Failed", active="n1"), view("Starting"), view("Failed"))
     await members.drain_node(cluster, "n1", "leave")
+    assert len(cluster.views) == 2
+
+
+@pytest.mark.parametrize(("phase", "error"), [("Failed", Refused), ("Starting", TimedOut)])
+async def test_repeated_drain_still_fails_while_the_group_runs_nowhere(monkeypatch, phase, error) -> None:
+    monkeypatch.setattr(members, "DRAIN_TIMEOUT_SECONDS", -1)
+    cluster = ScriptedCluster(view(phase, nodes={"n1": "Drained", "n2": "Standby"}), state="Drained")
+    with pytest.raises(error, match=pattern("member_workflow.not_started_elsewhere", group="db", node="n1")):
+        await members.drain_node(cluster, "n1", "replace")
+
+
+async def test_repeated_drain_ignores_a_failed_group_of_other_nodes() -> None:
+    cluster = ScriptedCluster(
+        view("Failed", nodes={"n2": "Standby"}), view("Starting"), view("Failed"), state="Drained"
+    )
+    await members.drain_node(cluster, "n1", "replace")
     assert len(cluster.views) == 2
