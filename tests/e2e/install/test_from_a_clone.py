@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -11,12 +12,14 @@ import pytest
 from hasys.lab.instruments import Probe
 from tests.e2e.install import doc_commands, machines, root_filesystems, source_install
 from tests.e2e.install.machines import ADDRESSES, MachineSet
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
 ADDRESS = "192.0.2.100"
 HASYS = "cd hasys && .venv/bin/hasys"
 CONTEXT = "--context shop/client/client.yaml"
+INSTALLED_HASYS = "hasys --context hasys/shop/client/client.yaml"
 
 
 @pytest.fixture(scope="module")
@@ -38,20 +41,32 @@ def source_cluster(packages: Sequence[Path]) -> Iterator[MachineSet]:
         yield machine_set
 
 
+def run_with_suggested_lease(machine_set: MachineSet, name: str, command: str) -> None:
+    """Run a command. If this computer starts the guard too slowly, follow "Finish an upgrade that stopped"."""
+    result = machine_set.machines[name].run(command, check=False)
+    print(result.output)
+    if result.status == 0:
+        return
+    assert has_message(result.output, "renew.guard_start_too_slow"), result.output
+    timing = re.findall(r"'(timing: \{ttl: \d+s\})'", result.output)[-1]
+    manifest = f"{{apiVersion: hasys/v1, kind: Cluster, metadata: {{name: shop}}, spec: {{{timing}}}}}"
+    machine_set.machines["n1"].run(f"echo '{manifest}' | {INSTALLED_HASYS} apply -f -")
+    print(machine_set.machines[name].run(command).output)
+
+
 @pytest.mark.page("guides/upgrade.md", "Switch from a clone to the package")
 def test_each_member_migrates_to_the_package_without_packet_loss(source_cluster: MachineSet) -> None:
-    context = f"hasys {CONTEXT.replace('shop', 'hasys/shop')}"
     probe: Probe = source_cluster.lab.probe(ADDRESS)
     probe.wait_answer(10)
     commands = doc_commands.read_commands("docs/guides/upgrade.md", "Switch from a clone to the package")
     start = time.monotonic()
     for name in ("w", "n2", "n1"):
         for line in commands:  # The page shows the commands for n1.
-            print(source_cluster.machines[name].run(line.text.replace("n1", name)).output)
+            run_with_suggested_lease(source_cluster, name, line.text.replace("n1", name))
         source_cluster.machines[name].run("rm -r hasys/.venv")
     outage = probe.outage(start, time.monotonic() - 1)
     assert outage.asked
     assert outage.lost == 0, f"{outage.lost} of {outage.asked} questions were lost"
     for name, machine in source_cluster.machines.items():
         assert "hasys/.venv" not in machine.run("ps -eo args").output, name
-    assert "web-app" in source_cluster.machines["n1"].run(f"{context} get all -o name").output
+    assert "web-app" in source_cluster.machines["n1"].run(f"{INSTALLED_HASYS} get all -o name").output
