@@ -16,6 +16,9 @@ from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2 as pb
 
+_OVERDUE_HEARTBEATS = 1.25
+"""The number of heartbeat intervals without a heartbeat after which a peer is tried on every network."""
+
 
 def quorum_critical_members(
     endpoints: Iterable[str], failing: Container[str], members: Iterable[Member]
@@ -100,8 +103,9 @@ class PeerMonitor:
         try:
             await transport.start()
             while not failure.done():
-                self._send_heartbeats(transport)
-                await asyncio.wait([failure], timeout=get_timing().heartbeat)
+                interval = get_timing().heartbeat
+                self.send_heartbeats(transport, interval)
+                await asyncio.wait([failure], timeout=interval)
             await failure
         finally:
             self.transport = None
@@ -116,10 +120,17 @@ class PeerMonitor:
             del self._echoed_rounds[name]
             self.reports.pop(name, None)
 
-    def _send_heartbeats(self, transport: Transport) -> None:
+    def send_heartbeats(self, transport: Transport, interval: float) -> None:
+        """Send one heartbeat to each peer, and use every network for a peer whose own heartbeat is overdue.
+
+        A connection counts as working until it has to retransmit. If the other networks stayed idle, an isolated leader
+        would be reported as reachable for so long that its last leases could expire before it is replaced.
+        """
         report = pb.Sight(reached=transport.writable_peers(), told=self._get_report())
+        due_at = asyncio.get_running_loop().time() - _OVERDUE_HEARTBEATS * interval
         for name in transport.peers:
-            transport.send(OutgoingMessage(name, self.build_heartbeat(name, report)))
+            is_overdue = name in self.reports and self.reports[name][0] < due_at
+            transport.send(OutgoingMessage(name, self.build_heartbeat(name, report), all_networks=is_overdue))
 
     def build_heartbeat(self, peer: str, report: pb.Sight) -> pb.Message:
         """Return the heartbeat for a peer, which acknowledges the newest heartbeat received from that peer."""

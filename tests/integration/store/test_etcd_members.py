@@ -6,6 +6,7 @@ A member can be critical because an etcd server runs on the same machine.
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -80,6 +81,20 @@ async def test_members_are_partitioned_from_leader_only_if_none_reaches_it(
     local._started_ms -= 61_000
     assert local.members_cut_off_from_leader("w", 60) == partition
     assert local.members_cut_off_from_leader("n2", 60) == set()
+
+
+@pytest.mark.anyio
+async def test_silent_peer_is_tried_on_every_network(tmp_path: Path) -> None:
+    """Otherwise an idle connection on the second network would make an isolated leader appear reachable."""
+    local, peer = (PeerMonitor(config, bytes, lambda: None) for config in list(make_configs(tmp_path).values())[:2])
+    sent = []
+    transport = SimpleNamespace(peers=["n2", "w"], writable_peers=list, send=sent.append)
+    for name in transport.peers:
+        local.on_message(name, peer.build_heartbeat("n1", pb.Sight()))
+    received_at, report = local.reports["w"]
+    local.reports["w"] = received_at - 120, report
+    local.send_heartbeats(transport, interval=60)
+    assert {message.peer: message.all_networks for message in sent} == {"n2": False, "w": True}
 
 
 UNPLUGGED = {"eth0": "interface eth0 has no carrier: cable or switch port"}
