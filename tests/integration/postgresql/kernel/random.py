@@ -347,7 +347,7 @@ def _break_epoch() -> None:
 
 
 def _break_catch_up() -> None:
-    """Make a member of a quorum take over without the WAL of the others. This needs ``--mode quorum``."""
+    """Make a member of a quorum take over without the WAL of the others."""
 
     async def fetch_nothing(*arguments: object) -> bool:
         return True
@@ -378,7 +378,7 @@ async def main(options: argparse.Namespace) -> int:
     lost: list[BaseException] = []
     try:
         async with create_environment(options.nodes, verbose=True, packaged=True) as env:
-            if options.mode != "synchronous":
+            if options.mode != "synchronous" or options.rule == "catch-up":  # That rule applies only to a quorum.
                 env.spec.replication = pb.PostgreSQLSpec.Quorum
             run = FaultRun(env, options.seed, kinds)
             run.targets_checkpointer = options.rule == "seen-waiting"
