@@ -91,9 +91,10 @@ def test_killed_mariadb_with_a_slow_start_is_started_only_once() -> None:
     with protected_service("mariadb", ":") as runner:
         first, drop_in_dir = runner.cluster.machine(runner.active), "/etc/systemd/system/mariadb.service.d"
         slow = f'[Service]\\nExecStartPre=/bin/sh -c "echo >>/run/mysqld/starts; sleep {DETECTION_SECONDS:g}"\\n'
-        first.run(
-            "sh", "-c", f"mkdir -p {drop_in_dir}; printf '{slow}' >{drop_in_dir}/slow.conf; systemctl daemon-reload"
-        )
+        for node in runner.cluster.nodes:  # A group whose nodes differ in the unit is not redundant.
+            runner.cluster.machine(node).run(
+                "sh", "-c", f"mkdir -p {drop_in_dir}; printf '{slow}' >{drop_in_dir}/slow.conf; systemctl daemon-reload"
+            )
         outcome = runner.strike("kill")
         assert (outcome.lost, runner.active) == (0, first.name)
         assert first.run("cat", "/run/mysqld/starts") == "\n"
@@ -123,7 +124,8 @@ def test_redis_is_not_restarted_when_loading_outlasts_the_monitor_timeout() -> N
     with protected_service("redis", ":", set={"config": "local"}) as runner:
         other = runner.cluster.machine(runner.cluster.nodes[1])
         delay_us = round(DETECTION_SECONDS * 1e6 / len(runner.acknowledged()))
-        other.run("sh", "-c", f"echo key-load-delay {delay_us} >>/etc/redis/redis.conf")
+        for node in runner.cluster.nodes:  # A group whose nodes differ in this file is not redundant.
+            runner.cluster.machine(node).run("sh", "-c", f"echo key-load-delay {delay_us} >>/etc/redis/redis.conf")
         outcome = runner.strike("move")
         assert (outcome.lost, runner.active) == (0, other.name)
         assert outcome.outage > DETECTION_SECONDS
