@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.e2e.manual.administration import create_page
 from tests.e2e.manual.reader import Reader
 from tests.e2e.manual.servers import Servers
 from tests.e2e.manual.web_cluster import WEB, start_web
@@ -21,6 +22,7 @@ def test_first_server_is_replaced_and_returns(servers: Servers, page: Reader) ->
     servers.wait_page(WEB, "Hello from n2")
 
     servers.boot("n4")
+    create_page(servers, "n4")
     servers.machines["n1"] = servers.machines.pop("n4")
     page.values["hasys member replace"] = "hasys member replace --timeout 1s"  # The test has only one terminal.
     page.run_through("hasys member replace", answers="y", status=4)
