@@ -133,13 +133,13 @@ class BareMachine:
         except LabError:
             return False
 
-    def run(self, command: str, *, check: bool = True) -> CommandResult:
+    def run(self, command: str, *, check: bool = True, timeout: float = COMMAND_TIMEOUT_SECONDS) -> CommandResult:
         """Run a command in a root shell, pressing Enter at every prompt.
 
         With ``check``, raise :class:`AssertionError` if the command fails.
         """
         transcript = self.machine.run(
-            *ROOT_SHELL, f'cd; ({command}) 2>&1; echo "\n$?"', feed=DEFAULT_ANSWERS, timeout=COMMAND_TIMEOUT_SECONDS
+            *ROOT_SHELL, f'cd; ({command}) 2>&1; echo "\n$?"', feed=DEFAULT_ANSWERS, timeout=timeout
         )
         output, _, status = transcript.removesuffix("\n").rpartition("\n")
         result = CommandResult(int(status), output.removesuffix("\n"))

@@ -17,6 +17,7 @@ from tests.support.messages import has_message
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 RUN_SECONDS = 400.0
+STATUS_SECONDS = 20.0
 
 
 @pytest.fixture(scope="module")
@@ -47,9 +48,12 @@ def _run_to_the_end(servers: Servers, name: str, arguments: str) -> list[str]:
                 machine.power_on()
                 booted.append(machine.name)
         try:
-            return has_message(servers[name].run("hasys rolling --status", check=False).output, "cli_rolling.finished")
+            # At shutdown, systemd sends SIGSTOP to all processes. nsenter then stops itself and never reaps its child,
+            # so the machine cannot finish its shutdown until the timeout has killed nsenter.
+            status = servers[name].run("hasys rolling --status", check=False, timeout=STATUS_SECONDS)
         except (LabError, ValueError, subprocess.SubprocessError):  # It is shutting down.
             return False
+        return has_message(status.output, "cli_rolling.finished")
 
     servers.write(name, "start", f"hasys rolling {arguments} >/root/log 2>&1")
     servers[name].run("systemd-run sh /root/start")
