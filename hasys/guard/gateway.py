@@ -212,7 +212,7 @@ class Gateway:
             "echoes": lease.has_echoes(now),
             "peer_heard": lease.is_peer_heard(now),
             "lease_valid": lease.until > now,
-            "armed": rights.armed_groups() if lease.until > now else [],
+            "armed": rights.ready_groups(now),
             "standby": sorted(rights.standbys),
             "offered": sorted(rights.offered_groups),
             "sole_owner": sorted(filter(rights.records.is_durable, rights.records.desired)),

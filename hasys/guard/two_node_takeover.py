@@ -100,7 +100,7 @@ class TwoNodeTakeover:
     def ready_groups(self, now: float) -> tuple[str, ...] | None:
         """Return the groups that this node would take over if its peer failed now, or None without such a policy."""
         if self._gateway is not None:
-            return tuple(self._gateway.armed_groups()) if self._gateway.lease.until > now else ()
+            return tuple(self._gateway.ready_groups(now))
         if self._locks is not None:
             return tuple(filter(self._locks.is_ready_to_take_over, sorted(self._locks.standbys)))
         if self._holder.policy != ALONE_ALLOWED:

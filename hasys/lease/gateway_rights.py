@@ -294,6 +294,10 @@ class GatewayRights:
             return []
         return sorted(group for group in self._wanted_groups() if GroupState.OFFERED in self._peer_state(group))
 
+    def ready_groups(self, now: float) -> list[str]:
+        """Return the armed groups, or no group while this node lacks the lease that a takeover requires."""
+        return self.armed_groups() if self.lease.until > now else []
+
     def won_groups(self, now: float) -> list[str]:
         """Return the groups that no node runs and that this node may start. Pass them to ``LeaseHolder.take_over``."""
         return [
