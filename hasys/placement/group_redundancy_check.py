@@ -95,7 +95,7 @@ def explain_standby_not_ready(group: Group, view: ClusterView) -> str:
     """Return a reason if the Standby of a two-node cluster has yet to report that it would take the group over.
 
     A Standby becomes ready up to a second after the leader sees no other obstacle. Its report applies only to the
-    current placement, so predictions must not use this function. Groups that never fail over automatically are not
+    current placement, so ``view`` must not be a predicted one. Groups that never fail over automatically are not
     reported.
     """
     is_automatic = not (group.manual or group.record.paused or explain_maintenance(group, view))

@@ -20,6 +20,7 @@ from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_redundancy_check import (
     describe_quorum_loss,
     explain_not_redundant,
+    explain_standby_not_ready,
     predict_anchor_failover,
     voting_members,
 )
@@ -248,7 +249,7 @@ def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, aft
         if is_reserved and member.assignment.node in ("", group.assignment.node):
             cause = explain_no_automatic_move(member, view)
             return Prediction(holder, "", cause if member is group else concat(member.name, ": ", cause))
-    reason = explain_not_redundant(group, view)
+    reason = explain_not_redundant(group, view) or explain_standby_not_ready(group, view)
     target = predict_anchor_failover(group, view) or node_selection.select_node(group, view, without=[lost_node])
     node = "" if reason else target or ""
     return Prediction(

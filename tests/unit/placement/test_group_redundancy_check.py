@@ -11,6 +11,7 @@ from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Ph
 from hasys.model.timing import PROFILES
 from hasys.placement.displayed_node_role import role_of
 from hasys.placement.group_redundancy_check import STABLE_SECONDS, explain_not_redundant, explain_standby_not_ready
+from hasys.placement.what_if import predict_node_loss
 from tests.proofs import proves
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
@@ -103,6 +104,15 @@ def test_peer_of_two_nodes_must_report_that_it_is_ready(reported, group: Group, 
     view = replace(make_view("default", *nodes), uses_tokens=True, two_node_takeover=True)
     expected = english("placement.standby_not_ready", node="n2") if is_waiting else ""
     assert explain_standby_not_ready(group, view) == expected
+
+
+@pytest.mark.parametrize(("reported", "successor"), [((), ""), (("web",), "n2"), (None, "n2")])
+def test_what_if_predicts_a_takeover_only_by_a_ready_peer(reported, successor: str) -> None:
+    nodes = make_node("n1", 100.0, needed=True), make_node("n2", 100.0, needed=True, takeover_groups=reported)
+    view = replace(make_view("default", *nodes), uses_tokens=True, two_node_takeover=True)
+    prediction = predict_node_loss("n1", replace(view, groups={"web": replace(WEB, record=RUNNING)}))["web"]
+    assert prediction.node == successor
+    assert prediction.reason == ("" if successor else english("placement.standby_not_ready", node="n2"))
 
 
 def test_a30_lost_redundancy_is_reported_with_reason_once_stable() -> None:
