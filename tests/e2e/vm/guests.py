@@ -444,10 +444,11 @@ class VmEnv:
 
         until(is_active, timeout, f"group {group} on {name}", every=0.5)
 
-    def wait_for_event(self, reason: str, *fragments: str | re.Pattern[str], timeout: float = 60.0) -> str:
+    def wait_for_event(self, reason: str, *fragments: str | re.Pattern[str], timeout: float = READY_TIMEOUT) -> str:
         """Wait for an event with this reason whose message contains all ``fragments``, and return the message.
 
-        A fragment is literal text or a compiled regular expression.
+        A fragment is literal text or a compiled regular expression. The default timeout includes the startup of a
+        guest, because a node reports its reset only when its guard and agent run again.
         """
         patterns = [re.compile(re.escape(item)) if isinstance(item, str) else item for item in fragments]
 
