@@ -45,7 +45,7 @@ class Gateway:
         return self._message_types[path][0]
 
     async def forward(self, cluster: str, path: str, request: Message, requester: Requester) -> Message:
-        client = self._clusters.find(cluster).client_for_user(
+        client = await self._clusters.find(cluster).client_for_user(
             requester.current_user, elevated=requester.recently_authenticated
         )
         is_mutation = path.rpartition("/")[2] not in READ_ONLY_METHODS

@@ -41,6 +41,8 @@ SCAN_INTERVAL_SECONDS = 3.0
 """How often the data directory is scanned for newly joined clusters."""
 TICK_SECONDS = 0.25
 """How often the outage tracker is updated."""
+OBJECTS_TIMEOUT_SECONDS = 5.0
+"""How long a user's request waits for the cluster's objects after the manager has connected or reconnected."""
 _CLUSTER_ID = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 
@@ -72,6 +74,7 @@ class WatchedCluster:
         """When the status stream last showed a majority."""
         self._member_addresses: dict[str, list[str]] = {}
         self._members_changed = asyncio.Event()
+        self._objects_loaded = asyncio.Event()
         self._on_events = on_events
         self._clock = clock
         self._on_change = on_change
@@ -99,13 +102,18 @@ class WatchedCluster:
         """Return the permissions of a user in this cluster."""
         return self.state.rights(user.name, self._directory_groups(user))
 
-    def client_for_user(self, user: User, *, elevated: bool = False) -> Client:
+    async def client_for_user(self, user: User, *, elevated: bool = False) -> Client:
         """Return a client whose requests run with the permissions of ``user``.
 
         Only a client that is ``elevated``, because the user has just authenticated, can act as an administrator.
         """
-        groups = self.state.user_groups_with_permissions(self._directory_groups(user))
-        return self.client.on_behalf(user.name, groups, elevated=elevated)
+        groups = self._directory_groups(user)
+        # Only the groups that an Access object names are sent, so without these objects the cluster would deny access.
+        # If they do not arrive, the request is sent anyway, and its error gives the reason.
+        if groups and not self.error:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._objects_loaded.wait(), OBJECTS_TIMEOUT_SECONDS)
+        return self.client.on_behalf(user.name, self.state.user_groups_with_permissions(groups), elevated=elevated)
 
     def _directory_groups(self, user: User) -> tuple[str, ...]:
         """Return the user's directory groups, including the group of this manager's administrators."""
@@ -187,10 +195,13 @@ class WatchedCluster:
         first = True
         async for response in self.client.watch(kinds):
             if first:
+                self._objects_loaded.clear()
                 self.state.clear_objects()
             first = False
             self.state.supports_users = ACCESS_KIND in kinds
             events = self.state.apply_object_changes(response.changes)
+            if any(change.type == api.WatchResponse.SYNCED for change in response.changes):
+                self._objects_loaded.set()
             self._on_change()
             for listener in self._on_events if events else ():
                 await listener(self, events)
@@ -205,6 +216,7 @@ class WatchedCluster:
         self.state.apply_object_changes(
             api.Change(type=api.WatchResponse.ADDED, object=obj) for response in responses for obj in response.objects
         )
+        self._objects_loaded.set()
         self._on_change()
 
     async def _run_with_retry(self, follow: Callable[[], Awaitable[None]]) -> None:

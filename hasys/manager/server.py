@@ -282,5 +282,6 @@ async def _can_operate(clusters: ClusterRegistry, requester: Requester, cluster:
 
     A cluster without per-user permissions reports no role. Every user then has the permissions of the manager.
     """
-    status = await clusters.find(cluster).client_for_user(requester.current_user).status(group)
+    client = await clusters.find(cluster).client_for_user(requester.current_user)
+    status = await client.status(group)
     return any(view.name == group and view.role in ("", *OPERATOR_ROLES) for view in status.groups)

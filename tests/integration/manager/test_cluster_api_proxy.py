@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -29,7 +28,10 @@ KIM = User("kim", administrator=True)
 
 @pytest.fixture
 async def gateway(database: Database, tmp_path: Path) -> AsyncIterator[Gateway]:
-    """Yield the gateway of the manager ``office``, whose administrators administer the cluster ``c``."""
+    """Yield the gateway of the manager ``office``, whose administrators administer the cluster ``c``.
+
+    The manager has just started, and has not yet received the cluster's objects.
+    """
     async with running_cluster(tmp_path) as cluster:
         files = cluster.authority.issue("office", "manager")
         manager = manager_object("office", Role.ADMINISTRATOR, fingerprint(read_certificate(files.certificate)))
@@ -39,17 +41,18 @@ async def gateway(database: Database, tmp_path: Path) -> AsyncIterator[Gateway]:
         context.key.chmod(0o600)
         tls = {name: str(getattr(context, name)) for name in ("ca", "certificate", "key")}
         (directory / "client.yaml").write_text(yaml.safe_dump({"servers": list(context.servers), "tls": tls}))
-        clusters, changed = ClusterRegistry(directory.parent, time.time), asyncio.Event()
-        clusters.subscribe(changed)
+        clusters = ClusterRegistry(directory.parent, time.time)
         await clusters.follow_stored_clusters()
         try:
-            async with asyncio.timeout(20):
-                while clusters.find("c").rights(KIM).global_role < Role.VIEWER:
-                    await changed.wait()
-                    changed.clear()
             yield Gateway(clusters, AccountStore(database, time.time, time.monotonic))
         finally:
             await clusters.close()
+
+
+async def test_first_request_after_the_start_has_the_roles_of_the_users_groups(gateway: Gateway) -> None:
+    request = api.ListRequest(kind="Manager")
+    response = await gateway.forward("c", "hasys.v1.Resources/List", request, Requester("here", user=KIM))
+    assert [obj.manager.metadata.name for obj in response.objects] == ["office"]
 
 
 async def test_only_a_recently_authenticated_administrator_of_the_manager_can_grant_roles(gateway: Gateway) -> None:
