@@ -221,6 +221,7 @@ class Heartbeat(_message.Message):
     COMMIT_FIELD_NUMBER: _builtins.int
     QUIET_FIELD_NUMBER: _builtins.int
     SOLE_FIELD_NUMBER: _builtins.int
+    UNANSWERED_FIELD_NUMBER: _builtins.int
     round: _builtins.int
     """Increases within a term."""
     commit: _builtins.int
@@ -228,6 +229,8 @@ class Heartbeat(_message.Message):
     """No reply is needed. A version that does not know this field replies anyway."""
     sole: _builtins.bool
     """As far as the sender knows, no other site has taken over."""
+    unanswered: _builtins.bool
+    """No majority has answered lately, so the receiver's election timer keeps running."""
     def __init__(
         self,
         *,
@@ -235,10 +238,11 @@ class Heartbeat(_message.Message):
         commit: _builtins.int = ...,
         quiet: _builtins.bool = ...,
         sole: _builtins.bool = ...,
+        unanswered: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "quiet", b"quiet", "round", b"round", "sole", b"sole"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "quiet", b"quiet", "round", b"round", "sole", b"sole", "unanswered", b"unanswered"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

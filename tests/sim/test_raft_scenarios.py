@@ -56,6 +56,22 @@ def test_crashed_leader_is_replaced_immediately_when_its_connections_close(seed:
     assert wait_for_new_leader(world, old, 2.0) < TIMING.election_max - TIMING.election_min + SLACK_SECONDS
 
 
+@pytest.mark.parametrize("profile", PROFILES)
+@pytest.mark.parametrize("seed", range(10))
+def test_leader_that_receives_nothing_is_replaced_in_time_for_the_leases(seed: int, profile: str) -> None:
+    """Its heartbeats still arrive. The leases count from the last heartbeat that was answered."""
+    timing = PROFILES[profile]
+    world = start_cluster(seed=seed, timing=timing)
+    world.run(timing.heartbeat * seed / 10)
+    old = leader_of(world)
+    proof = core_of(world, old).heartbeats.leadership_proof()
+    assert proof is not None
+    proof_age = world.machines[old].to_local(world.now) - proof.t_q
+    world.cuts |= {(name, old) for name in followers(world)}
+    elapsed = wait_for_new_leader(world, old, 2 * timing.ttl)
+    assert proof_age + elapsed <= (timing.heartbeat + timing.election_max) * 1.02 + SLACK_SECONDS
+
+
 def test_leader_without_quorum_steps_down_before_another_can_be_elected() -> None:
     world = start_cluster()
     old = leader_of(world)

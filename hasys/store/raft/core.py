@@ -67,6 +67,8 @@ class RaftCore(RaftState):
         self.competitors = CompetingSites(self, self.tracker, self.heartbeats, self.elections, self._append)
         self.changer = MembershipChanger(self, self.tracker, self.heartbeats, self._append)
         self.compactor = LogCompactor(self.journal, self.members, machine, self.tracker.catch_up_positions)
+        self._is_leader_unanswered = False
+        """Whether the leader's latest heartbeat said that no majority answers it."""
         self._job_started_at: float | None = None
         self.get_report: Callable[[], pb.Sight] | None = None
         """Returns the connectivity report that is sent to the leader with each heartbeat response."""
@@ -104,6 +106,7 @@ class RaftCore(RaftState):
     def _forget_leader(self) -> None:
         """Record that no leader is known."""
         self.raft.leader = None
+        self._is_leader_unanswered = False
         self.follower.on_leader_lost()
         self.forwarder.on_leader_lost()
 
@@ -151,7 +154,7 @@ class RaftCore(RaftState):
                 if self.is_electable and not self.is_disk_stalled():
                     self.become_candidate(handed_over=True)
             # from the leader
-            case "heartbeat" if self._follow_sender_if_current(peer, term):
+            case "heartbeat" if self._follow_sender_if_current(peer, term, message.heartbeat):
                 self._on_heartbeat(peer, message.heartbeat, network)
             case "append" if self._follow_sender_if_current(peer, term):
                 self.follower.on_append(peer, message.append, network)
@@ -171,7 +174,7 @@ class RaftCore(RaftState):
                 if taken and peer in self.tracker.progress:
                     self.tracker.progress[peer].wants_commit = True
 
-    def _follow_sender_if_current(self, peer: str, term: int) -> bool:
+    def _follow_sender_if_current(self, peer: str, term: int, heartbeat: pb.Heartbeat | None = None) -> bool:
         """Follow the sender of a leader's message, and return whether the message is current.
 
         The leader of an earlier term is sent the current term instead.
@@ -186,7 +189,11 @@ class RaftCore(RaftState):
         if self.leader != peer:
             self._forget_leader()
             self.follow(peer)
-        self.elections.on_leader_contact()
+        if heartbeat is not None:
+            self._is_leader_unanswered = heartbeat.unanswered
+        # A leader that can send but not receive renews no lease, so its messages must not delay its replacement.
+        if not self._is_leader_unanswered:
+            self.elections.on_leader_contact()
         self.admission.on_leader_contact()
         self.follower.on_leader_contact(term)
         return True

@@ -16,6 +16,8 @@ from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
 
 MAX_TRACKED_ROUNDS = 256
+OVERDUE_INTERVALS = 1.5
+"""The heartbeat intervals after which a majority's response is overdue. It normally arrives once in each interval."""
 ALL_NETWORKS_SECONDS = 1.3
 """Maximum interval between two rounds that use every network, so that a failed network is noticed before it is needed.
 
@@ -105,6 +107,7 @@ class Heartbeats:
         if now < self.next_round_at:
             return False
         self.next_round_at = now + self._state.timing.heartbeat
+        unanswered = self._is_majority_overdue()
         self.round += 1
         self._sent_at[self.round] = now
         if len(self._sent_at) > MAX_TRACKED_ROUNDS:
@@ -117,12 +120,19 @@ class Heartbeats:
         responders = set(peers) if all_networks else self._choose_responders(reads_waiting=reads_waiting)
         for peer, progress in peers.items():
             quiet = peer not in responders
-            heartbeat = pb.Heartbeat(round=self.round, commit=self._state.commit_index, quiet=quiet, sole=no_takeover)
+            heartbeat = pb.Heartbeat(
+                round=self.round, commit=self._state.commit_index, quiet=quiet, sole=no_takeover, unanswered=unanswered
+            )
             self._state.send(peer, all_networks=all_networks or progress.has_unanswered_heartbeat, heartbeat=heartbeat)
             progress.sent_commit = self._state.commit_index
             if not quiet:
                 progress.asked_round = self.round
         return True
+
+    def _is_majority_overdue(self) -> bool:
+        """Return whether a majority has been asked, and has been silent for longer than between two normal rounds."""
+        silence = self._tracker.time_since_quorum(self._state.now)
+        return silence > OVERDUE_INTERVALS * self._state.timing.heartbeat and self.unanswered_rounds() > 0
 
     def _choose_responders(self, *, reads_waiting: bool) -> set[str]:
         """Return the followers that must answer the round that is being sent.

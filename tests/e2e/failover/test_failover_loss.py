@@ -108,6 +108,22 @@ def test_one_way_packet_loss_ends_with_one_active(scenario: Scenario, direction:
 
 
 @pytest.mark.deep
+@proves("L2")
+@pytest.mark.parametrize("networks", [1, 2])
+def test_leader_that_receives_nothing_does_not_disturb_active(scenario: Scenario, networks: int) -> None:
+    """A firewall that drops incoming packets has this effect. The leader's heartbeats still reach the others."""
+    scenario.env.make_leader(scenario.standby)
+    if networks == 1:
+        for name in scenario.env.cluster.members:
+            scenario.env.machine(name).drop(networks=[1])
+        pause(LEASE_EXPIRY_SECONDS)
+    fault_time = time.monotonic()
+    scenario.env.machine(scenario.standby).drop(Direction.IN)
+    pause(LEASE_EXPIRY_SECONDS)
+    scenario.env.assert_stayed(scenario.active, fault_time)
+
+
+@pytest.mark.deep
 def test_isolation_never_leaves_two_web_servers_running(scenario: Scenario) -> None:
     """The guard of the isolated node kills its processes before the other node may start them (S1b)."""
     lost, other = scenario.env.machine(scenario.active), scenario.env.machine(scenario.standby)
