@@ -56,20 +56,47 @@ def test_crashed_leader_is_replaced_immediately_when_its_connections_close(seed:
     assert wait_for_new_leader(world, old, 2.0) < TIMING.election_max - TIMING.election_min + SLACK_SECONDS
 
 
+@pytest.mark.parametrize("has_writes", [False, True])
 @pytest.mark.parametrize("profile", PROFILES)
 @pytest.mark.parametrize("seed", range(10))
-def test_leader_that_receives_nothing_is_replaced_in_time_for_the_leases(seed: int, profile: str) -> None:
+def test_leader_that_receives_nothing_is_replaced_in_time_for_the_leases(
+    seed: int, profile: str, has_writes: bool
+) -> None:
     """Its heartbeats still arrive. The leases count from the last heartbeat that was answered."""
     timing = PROFILES[profile]
     world = start_cluster(seed=seed, timing=timing)
-    world.run(timing.heartbeat * seed / 10)
     old = leader_of(world)
+
+    def write_repeatedly() -> None:
+        if core_of(world, old).is_leader:
+            world.write(old)
+            world.at(timing.heartbeat / 7, write_repeatedly)
+
+    if has_writes:
+        write_repeatedly()
+    world.run(timing.heartbeat * (1 + seed / 10))
     proof = core_of(world, old).heartbeats.leadership_proof()
     assert proof is not None
     proof_age = world.machines[old].to_local(world.now) - proof.t_q
     world.cuts |= {(name, old) for name in followers(world)}
     elapsed = wait_for_new_leader(world, old, 2 * timing.ttl)
     assert proof_age + elapsed <= (timing.heartbeat + timing.election_max) * 1.02 + SLACK_SECONDS
+
+
+@pytest.mark.parametrize("profile", PROFILES)
+@pytest.mark.parametrize("size", [2, 3, 5])
+@pytest.mark.parametrize("seed", range(5))
+def test_leader_survives_the_loss_of_two_heartbeat_rounds(seed: int, size: int, profile: str) -> None:
+    """The third round is marked as unanswered, so it does not restart the followers' election timers."""
+    timing = PROFILES[profile]
+    world = start_cluster(size, seed, timing)
+    world.run(timing.ttl + timing.heartbeat * seed / 5)
+    leader, term = leader_of(world), max(world.leaders)
+    world.isolate(leader)
+    world.run(1.8 * timing.heartbeat)
+    world.heal()
+    world.run(2 * timing.ttl)
+    assert (leader_of(world), max(world.leaders)) == (leader, term)
 
 
 def test_leader_without_quorum_steps_down_before_another_can_be_elected() -> None:

@@ -22,7 +22,7 @@ from hasys.store.raft.elections import QUERY_ATTEMPT, Elections
 from hasys.store.raft.empty_log_vote_check import Admission
 from hasys.store.raft.follower import Follower, ProposalForwarder
 from hasys.store.raft.journal import FIRST_INDEX, OpenedJournal, WriteJob
-from hasys.store.raft.leader import ConfirmCallback, Heartbeats, LeadershipTransfer, LogReplicator
+from hasys.store.raft.leader import OVERDUE_INTERVALS, ConfirmCallback, Heartbeats, LeadershipTransfer, LogReplicator
 from hasys.store.raft.log import (
     ENTRY_ADMISSION,
     ENTRY_COMMAND,
@@ -192,7 +192,9 @@ class RaftCore(RaftState):
         if heartbeat is not None:
             self._is_leader_unanswered = heartbeat.unanswered
         # A leader that can send but not receive renews no lease, so its messages must not delay its replacement.
-        if not self._is_leader_unanswered:
+        # Only heartbeats reveal this state. Other messages therefore count only if the heartbeats do not arrive.
+        is_heartbeat_overdue = self.now - self.elections.last_ack > OVERDUE_INTERVALS * self.timing.heartbeat
+        if not self._is_leader_unanswered and (heartbeat is not None or is_heartbeat_overdue):
             self.elections.on_leader_contact()
         self.admission.on_leader_contact()
         self.follower.on_leader_contact(term)

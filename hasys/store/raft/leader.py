@@ -89,14 +89,16 @@ class Heartbeats:
         """When the next round is due, and when the next round on all networks is due."""
         self.term_start_index = 0
         """The index of the first entry of this leader's term."""
-        self._silent_since = 0.0
+        self._silent_since = self._term_started_at = 0.0
+        self._is_round_marked = False
+        """Whether the latest round told the followers that no majority answers."""
 
     def start_term(self, silent_since: float) -> None:
         """Start a new term. None of this leader's voters has acknowledged an earlier leader since ``silent_since``."""
         self.term_start_index, self._silent_since = self._state.journal.last_index, silent_since
         self.round = 0
         self._sent_at.clear()
-        self.next_round_at = self._all_networks_at = self._state.now
+        self.next_round_at = self._all_networks_at = self._term_started_at = self._state.now
 
     def send(self, *, no_takeover: bool = False) -> bool:
         """Send a round of heartbeats to the followers if one is due, and return whether it was sent.
@@ -107,7 +109,7 @@ class Heartbeats:
         if now < self.next_round_at:
             return False
         self.next_round_at = now + self._state.timing.heartbeat
-        unanswered = self._is_majority_overdue()
+        unanswered = self._is_round_marked = self._is_majority_overdue()
         self.round += 1
         self._sent_at[self.round] = now
         if len(self._sent_at) > MAX_TRACKED_ROUNDS:
@@ -130,8 +132,15 @@ class Heartbeats:
         return True
 
     def _is_majority_overdue(self) -> bool:
-        """Return whether a majority has been asked, and has been silent for longer than between two normal rounds."""
-        silence = self._tracker.time_since_quorum(self._state.now)
+        """Return whether a majority has been asked, and has been silent for longer than between two normal rounds.
+
+        Only responses to heartbeats count, because other responses renew no lease.
+        """
+        now = self._state.now
+        answered_at = self._tracker.highest_value_with_quorum(
+            now, (p.report_at for p in self._tracker.admitted_voters())
+        )
+        silence = now - max(answered_at or NEVER, self._term_started_at)
         return silence > OVERDUE_INTERVALS * self._state.timing.heartbeat and self.unanswered_rounds() > 0
 
     def _choose_responders(self, *, reads_waiting: bool) -> set[str]:
@@ -158,6 +167,8 @@ class Heartbeats:
         progress.answered_round = max(progress.answered_round, answer.round)
         progress.received_index = answer.received
         progress.report, progress.report_at = answer.sight if answer.HasField("sight") else None, now
+        if self._is_round_marked and not self._is_majority_overdue():
+            self.next_round_at = now  # The followers' election timers could expire before the next regular round.
         if answer.match:
             progress.on_ack(answer.match)
         if network != progress.network:
