@@ -14,8 +14,8 @@ lowest)  # Runtime dependencies only. The test tools keep their versions from re
         grep -q "^${pinned%%==*}==" "$work/all" || echo "$pinned"
     done >"$work/tools"
     uv install -r "$work/all" -c "$work/tools" \
-        aiosmtpd babel blockbuster hypothesis oidc-provider-mock playwright pytest pytest-timeout pytest-xdist \
-        toxiproxy-python trio "$builder";;
+        aiosmtpd babel blockbuster grpcio-tools hypothesis oidc-provider-mock playwright pytest pytest-timeout \
+        pytest-xdist toxiproxy-python trio "$builder";;
 newest)  # Includes the test tools.
     uv compile pyproject.toml --all-extras --group dev --no-header --no-annotate -o "$work/all"
     uv install -r "$work/all";;

@@ -73,7 +73,11 @@ def python_environments() -> Iterator[Environment]:
 
 def bound_environments(bound: str) -> Iterator[Environment]:
     """Yield one environment with either the lowest or the newest library versions."""
-    yield Environment(bound, {"install": ["sh", "tools/bounds.sh", bound], **check_steps(bound)})
+    steps = {"install": ["sh", "tools/bounds.sh", bound], **check_steps(bound)}
+    if bound == "lowest":
+        # The manual's theme, which only developers install, needs a newer version of requests than hasys does.
+        steps["tests"].append("--ignore=tests/project/test_manual_site.py")
+    yield Environment(bound, steps)
 
 
 def pip_environments() -> Iterator[Environment]:
