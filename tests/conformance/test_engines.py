@@ -130,6 +130,9 @@ async def test_nothing_is_accepted_granted_or_confirmed_without_quorum(harness: 
     with pytest.raises(Unavailable):
         await member.engine.confirm_leadership(timeout=0.3)
     assert member.engine.leadership_proof() is None
+    if member.engine.status().leader not in (None, member.name):
+        # On a busy machine, another member can take over just before it stops. A follower notices after a timeout.
+        await wait_until(harness, lambda: member.engine.status().leader is None)
     assert not member.engine.status().quorum
     assert group_names(member) == ["before"]
 
