@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 import unicodedata
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -163,7 +164,7 @@ async def test_existing_session_works_while_database_is_locked(accounts, clock, 
     database = Database(f"sqlite:///{tmp_path / 'manager.db'}", busy_timeout=0)
     sessions = SessionStore(database, clock, clock)
     secret = await sessions.create("kim", "here", "browser")
-    with sqlite3.connect(tmp_path / "manager.db", isolation_level=None) as other:
+    with closing(sqlite3.connect(tmp_path / "manager.db", isolation_level=None)) as other:
         other.execute("PRAGMA busy_timeout=0")
         other.execute("BEGIN IMMEDIATE")
         clock.now += 100

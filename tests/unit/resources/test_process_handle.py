@@ -24,7 +24,7 @@ def child() -> Iterator[subprocess.Popen[bytes]]:
 
 @pytest.mark.anyio
 async def test_polling_an_awaited_process_leaves_its_descriptor_to_the_waiter(child: subprocess.Popen[bytes]) -> None:
-    pidfd = os.pidfd_open(child.pid)
+    pidfd = syscalls.pidfd_open(child.pid)
     process, codes = Process(child.pid, pidfd, 0), []
 
     async def wait() -> None:
@@ -48,6 +48,6 @@ async def test_exit_status_is_known_on_a_kernel_without_p_pidfd(
     child: subprocess.Popen[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(syscalls, "P_PIDFD", 99)  # The kernel rejects an unknown ID type with EINVAL.
-    process = Process(child.pid, os.pidfd_open(child.pid), started_at(child.pid))
+    process = Process(child.pid, syscalls.pidfd_open(child.pid), started_at(child.pid))
     child.stdin.close()
     assert await process.wait() == 3
