@@ -13,6 +13,7 @@ from pathlib import Path
 from hasys.api.client import Context
 from hasys.config import API_PORT
 from hasys.model.coded_messages import msg
+from hasys.util.verifying_tls import create_verifying_context
 
 _CLOSED = msg("cli_connection.closed", "it closed the connection")
 _TIMEOUT_SECONDS = 0.7
@@ -31,7 +32,7 @@ def diagnose_unreachable(context: Context) -> str:
             directory=context.certificate.parent,
         )
     try:
-        tls_context = ssl.create_default_context(cafile=str(context.ca))
+        tls_context = create_verifying_context(context.ca)
         tls_context.load_cert_chain(context.certificate, context.key)
         tls_context.set_alpn_protocols(["h2"])
     except (ssl.SSLError, OSError) as error:

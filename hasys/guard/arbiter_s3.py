@@ -22,6 +22,7 @@ from hasys.config.arbiter import CA_FILE, CREDENTIALS_FILE, ArbiterLocation, par
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.util.files import check_private
+from hasys.util.verifying_tls import create_verifying_context
 
 MAX_BODY_BYTES = 64 * 1024
 
@@ -70,7 +71,7 @@ class S3Connection:
         if url.scheme == "https":
             with self._translating_errors():
                 ca = directory / CA_FILE
-                context = ssl.create_default_context(cafile=ca if ca.exists() else None)
+                context = create_verifying_context(ca if ca.exists() else None)
             self._http = http.client.HTTPSConnection(self._host, timeout=timeout, context=context)
 
     def close(self) -> None:

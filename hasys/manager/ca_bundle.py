@@ -16,3 +16,14 @@ def system_ca_bundle() -> str | bool:
         return True
     paths = ssl.get_default_verify_paths()
     return paths.cafile or paths.capath or True
+
+
+def accept_older_certificates() -> None:
+    """Make ``requests`` accept the same certificates as :mod:`hasys.util.verifying_tls`, in the whole process.
+
+    Apprise creates its own sessions, so no TLS context can be passed. This clears the flag that urllib3 adds to each
+    context that it creates.
+    """
+    from urllib3.util import ssl_  # It is loaded with requests, which many processes never need.
+
+    vars(ssl_)["VERIFY_X509_STRICT"] = ssl.VERIFY_DEFAULT

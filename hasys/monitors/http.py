@@ -15,6 +15,7 @@ from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.host_resolver_for_checks import HostResolver, ResolutionError
 from hasys.monitors.tcp_self_connect_detection import reject_self_connection
 from hasys.monitors.threads import SerialThreadRunner
+from hasys.util.verifying_tls import create_verifying_context
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_BODY_BYTES = 1024 * 1024
@@ -133,13 +134,8 @@ def fetch(url: str, transport: AbortableConnection, *, insecure: bool = False) -
 
 
 def _create_tls_context(*, insecure: bool) -> ssl.SSLContext:
-    """Return a TLS context that trusts the system's CAs and behaves the same in every Python version.
-
-    Since Python 3.13 the default context rejects certificates from older corporate CAs that do not follow RFC 5280
-    strictly.
-    """
-    context = ssl.create_default_context()
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    """Return a TLS context that trusts the system's CAs, or every server if ``insecure`` is set."""
+    context = create_verifying_context()
     if insecure:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

@@ -6,7 +6,6 @@ import asyncio
 import base64
 import json
 import shutil
-import ssl
 import subprocess
 import urllib.request
 from collections.abc import Mapping, Sequence
@@ -18,6 +17,7 @@ from hasys.config import EtcdConfig
 from hasys.store.etcd.keys import delete, prefix_end
 from hasys.store.etcd.state_import import create_client
 from hasys.store.etcd.v3 import rpc_pb2 as pb
+from hasys.util.verifying_tls import create_verifying_context
 from tests.support import waiting
 from tests.support.certs import CertificateFiles, issue, make_ca
 from tests.support.ports import free_ports
@@ -93,7 +93,7 @@ class EtcdServer:
     def _post_auth(self, step: str, body: Mapping[str, object]) -> None:
         """Call the auth API over HTTP, which etcd accepts until authentication is enabled."""
         files = self.issue("operator")
-        tls = ssl.create_default_context(cafile=str(files.ca))
+        tls = create_verifying_context(files.ca)
         tls.load_cert_chain(files.certificate, files.key)
         request = urllib.request.Request(f"https://{self.endpoint}/v3/auth/{step}", json.dumps(body).encode())
         with urllib.request.urlopen(request, context=tls, timeout=waiting.LIMIT_SECONDS) as response:

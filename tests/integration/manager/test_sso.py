@@ -23,7 +23,6 @@ from hasys.manager.auth.sessions import SSO_MAX_AGE_SECONDS, NotAuthenticated, S
 from hasys.manager.auth.sso import ExternalIdentity, SingleSignOn
 from hasys.manager.auth.sso.oidc import LOGIN_TIMEOUT_SECONDS
 from hasys.manager.cluster_registry import ClusterRegistry
-from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.rpc_dispatch import Requester
@@ -31,6 +30,7 @@ from hasys.manager.services.login import Door
 from hasys.manager.services.users import People
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import ConfigRefused, Refused, Unavailable
+from tests.support import certs
 from tests.support.messages import english, pattern
 from tests.support.oidc import provider
 from tests.support.ports import free_port
@@ -190,9 +190,10 @@ async def test_administrators_are_warned_when_group_claim_is_unusable(
 async def test_provider_with_private_ca_is_reached_when_host_trusts_it(
     login_service: Door, sso_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    certificate, key = DataDirectory(tmp_path).default_certificate()
+    """The certificate has no key identifiers, which Python 3.13 and later require by default."""
+    files = certs.issue(certs.make_ca(), tmp_path / "tls", "provider", ips=("127.0.0.1",))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(certificate, key)
+    context.load_cert_chain(files.certificate, files.key)
 
     async def serve_discovery(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
@@ -204,7 +205,7 @@ async def test_provider_with_private_ca_is_reached_when_host_trusts_it(
 
     for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
+    monkeypatch.setenv("SSL_CERT_FILE", str(files.ca))
     async with await asyncio.start_server(serve_discovery, "127.0.0.1", 0, ssl=context) as server:
         issuer = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         _write(sso_file, f"openid: {{issuer: '{issuer}', client: hasys}}")

@@ -17,6 +17,7 @@ from hasys.manager.auth.sso.identity import ExternalIdentity, make_identity
 from hasys.manager.auth.sso.settings import Ldap, is_loopback
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
+from hasys.util.verifying_tls import create_verifying_context
 
 _TIMEOUT_SECONDS = 5
 _GROUP_FILTER = "(|(member={entry})(uniqueMember={entry})(memberUid={name})(member:1.2.840.113556.1.4.1941:={entry}))"
@@ -36,7 +37,7 @@ class _VerifiedTls(Tls):  # type: ignore[misc]  # ldap3 has no type annotations
     """Lets ``ssl`` verify the server's name. From Python 3.12 on, the check in ldap3 rejects every IP address."""
 
     def wrap_socket(self, connection: Any, do_handshake: bool = False) -> None:
-        context = ssl.create_default_context(cafile=self.ca_certs_file)
+        context = create_verifying_context(self.ca_certs_file)
         connection.socket = context.wrap_socket(
             connection.socket, server_hostname=connection.server.host, do_handshake_on_connect=do_handshake
         )

@@ -24,7 +24,7 @@ from hasys.api.schema.errors import Denied
 from hasys.manager.auth.sessions import RECENT_AUTHENTICATION_SECONDS
 from hasys.manager.auth.sso.identity import ExternalIdentity, make_identity
 from hasys.manager.auth.sso.settings import OpenID
-from hasys.manager.ca_bundle import system_ca_bundle
+from hasys.manager.ca_bundle import accept_older_certificates, system_ca_bundle
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
 
@@ -55,6 +55,7 @@ class OidcProvider:
     """The client for one OpenID Connect provider. Each login has its own state, nonce and PKCE verifier."""
 
     def __init__(self, settings: OpenID, clock: Callable[[], float]) -> None:
+        accept_older_certificates()
         self._settings = settings
         self._clock = clock
         self._pending: dict[str, _PendingLogin] = {}

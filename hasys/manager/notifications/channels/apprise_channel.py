@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from hasys.manager.ca_bundle import system_ca_bundle
+from hasys.manager.ca_bundle import accept_older_certificates, system_ca_bundle
 from hasys.manager.notifications.channels.common import SendError, format_response
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
@@ -25,6 +25,7 @@ _MIN_FULL_TEXT_LIMIT = 1000
 
 def send(contact: pb.Contact, message: Message) -> str:
     service = _create_apprise_plugin(contact.service.url.value)
+    accept_older_certificates()
     use_brief = service.body_maxlen < _MIN_FULL_TEXT_LIMIT
     capture = _ThreadLogCapture()
     logger.addHandler(capture)

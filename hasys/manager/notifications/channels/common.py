@@ -7,6 +7,7 @@ import ssl
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.log_format import escape_to_one_line
+from hasys.util.verifying_tls import create_verifying_context
 
 TIMEOUT_SECONDS = 20.0
 """The timeout for each network operation of a delivery."""
@@ -39,7 +40,7 @@ def create_tls_context(ca_pem: str) -> ssl.SSLContext:
     Raises ``SendError`` if ``ca_pem`` is not a certificate.
     """
     try:
-        return ssl.create_default_context(cadata=ca_pem or None)
+        return create_verifying_context(ca_pem=ca_pem or None)
     except ssl.SSLError as error:
         raise SendError(
             msg(

@@ -21,6 +21,7 @@ from hasys.manager.notifications.dispatcher import send_in_thread
 from hasys.manager.notifications.message_format import Message, MessageFormatter
 from hasys.manager.v1 import manager_pb2 as pb
 from tests.proofs import proves
+from tests.support import certs
 from tests.support.manager.notifications.event_builders import event, failover, incident
 from tests.support.manager.notifications.harness import NOON, NotificationHarness
 from tests.support.manager.notifications.mailbox import Mailbox
@@ -259,6 +260,23 @@ async def test_apprise_service_with_private_ca_needs_trust_from_contact_or_host(
         with pytest.raises(SendError) if trusted_by == "nobody" else nullcontext():
             await send_in_thread(contact, _message(contact))
     assert len(requests) == (trusted_by != "nobody")
+
+
+@pytest.mark.parametrize("channel", ["mail", "apprise"])
+async def test_certificate_without_key_identifiers_is_accepted(channel: str, tmp_path: Path) -> None:
+    """Older corporate CAs issue such certificates. Python 3.13 and later reject them by default."""
+    files = certs.issue(certs.make_ca(), tmp_path / "tls", "server", ips=(LOOPBACK,))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(files.certificate, files.key)
+    mailbox, ca_pem = Mailbox(), files.ca.read_text()
+    async with _mail_server(mailbox, "tls", context) as mail_port, _web_server("200 OK", context) as (port, requests):
+        service = pb.Service(url=pb.Secret(value=f"jsons://{LOOPBACK}:{port}"))
+        contact = {
+            "mail": _mail_contact(mail_port, ca_pem, security="tls"),
+            "apprise": pb.Contact(language="en", service=service, authority=ca_pem),
+        }[channel]
+        await send_in_thread(contact, _message(contact))
+    assert len(mailbox.mails if channel == "mail" else requests) == 1
 
 
 # ------------------------------------------------------------ syslog and SNMP traps
