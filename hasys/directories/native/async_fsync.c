@@ -128,7 +128,7 @@ static PyObject *syncs_close(PyObject *object, PyObject *unused)
         free_job(job);
     }
     self->done.first = NULL;
-    Py_RETURN_NONE;
+    return Py_NewRef(Py_None);
 }
 
 static void syncs_free(PyObject *object)
@@ -172,7 +172,7 @@ static PyObject *syncs_begin(PyObject *object, PyObject *arguments)
         return PyErr_SetFromErrno(PyExc_OSError);
     if (syncs_submit(object, fd, data_only, on_done, NULL, NULL) < 0)
         return NULL;
-    Py_RETURN_NONE;
+    return Py_NewRef(Py_None);
 }
 
 static PyObject *syncs_done(PyObject *object, PyObject *unused)

@@ -164,10 +164,11 @@ static PyObject *build_entry(ScannedFile *file, PyObject *name, int depth, unsig
         entry = Py_NewRef(name);
     else if (id_in_use == 0) {
         int regular = S_ISREG(info->st_mode);
-        entry = PyObject_CallFunction(entry_type, "OOIKLy#", name, id, (unsigned)info->st_mode,
+        entry = PyObject_CallFunction(entry_type, "OOIKLN", name, id, (unsigned)info->st_mode,
                                       regular ? (unsigned long long)info->st_nlink : 1ULL,
-                                      regular ? (long long)info->st_size : 0LL, file->digest,
-                                      (Py_ssize_t)(depth ? sizeof file->digest : 0));
+                                      regular ? (long long)info->st_size : 0LL,
+                                      PyBytes_FromStringAndSize((const char *)file->digest,
+                                                                depth ? sizeof file->digest : 0));
     }
     Py_XDECREF(id);
     return entry;

@@ -178,7 +178,8 @@ static int forget_object(PyObject *session, Reader *reader)
     PyObject *located = is_complete(reader) ? borrow_attr(session, s_located) : NULL;
     if (located == NULL)
         return 0;
-    return succeeded(PyObject_CallMethod(located, "forget", "y#", id, (Py_ssize_t)ID_BYTES)) ? 1 : -1;
+    PyObject *result = PyObject_CallMethod(located, "forget", "N", PyBytes_FromStringAndSize(id, ID_BYTES));
+    return succeeded(result) ? 1 : -1;
 }
 
 int apply_metadata_frame(Pipe *pipe, PyObject *session, int kind, const char *body, size_t size, uint64_t number)

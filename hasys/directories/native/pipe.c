@@ -180,7 +180,8 @@ static int flush_in_python(PyObject *link)
 
 static int send_in_python(PyObject *link, const char *header, size_t header_size, const char *data, size_t size)
 {
-    PyObject *parts = Py_BuildValue("(y#y#)", header, (Py_ssize_t)header_size, data, (Py_ssize_t)size);
+    PyObject *parts = Py_BuildValue("(NN)", PyBytes_FromStringAndSize(header, (Py_ssize_t)header_size),
+                                    PyBytes_FromStringAndSize(data, (Py_ssize_t)size));
     PyObject *result = parts == NULL ? NULL : PyObject_CallMethodObjArgs(link, s_send, parts, NULL);
     Py_XDECREF(parts);
     Py_XDECREF(result);
@@ -291,7 +292,7 @@ static PyObject *pipe_set_handler(PyObject *object, PyObject *arguments)
     Py_CLEAR(self->on_message);
     self->link = Py_NewRef(link);
     self->on_message = Py_NewRef(on_message);
-    Py_RETURN_NONE;
+    return Py_NewRef(Py_None);
 }
 
 static PyObject *pipe_encrypt_gathered(PyObject *object, PyObject *unused)
