@@ -1,4 +1,4 @@
-"""Check that the C extension runs on Python 3.11 whichever Python it was compiled with, as its ``abi3`` tag promises."""
+"""Check that the C extension runs on Python 3.11 whichever Python compiled it, as its ``abi3`` tag promises."""
 
 from __future__ import annotations
 
