@@ -100,6 +100,11 @@ def test_documentation_lists_features_of_each_level() -> None:
     ] == []
 
 
+def test_latest_upgrade_note_names_the_highest_level() -> None:
+    levels = re.findall(r"The cluster level rises to (\d+)", (ROOT / "CHANGELOG.md").read_text("utf-8"))
+    assert int(levels[0]) == max_supported_cluster_level.LEVEL
+
+
 def test_level_is_raised_once_when_last_member_reports_it(log: CommandLog) -> None:
     assert log.machine.cluster_level == cluster_level.BASE_LEVEL
     assert not try_raise_level(log, {})
