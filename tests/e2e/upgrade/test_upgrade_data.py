@@ -103,9 +103,13 @@ class Workload:
     def check(self, active: str) -> None:
         """Assert that both groups accept writes on this node, and that they have every acknowledged write."""
         for group in GROUPS:
-            self.cluster.wait_running(group, active, STEP_TIMEOUT_SECONDS)
-            acknowledged = self._wait_for_new_writes(group)
-            assert acknowledged - self._stored(group, active) == set(), f"{group} on {active} lost these writes"
+            self.check_group(group, active)
+
+    def check_group(self, group: str, active: str) -> None:
+        """Assert that a group accepts writes on this node, and that it has every acknowledged write."""
+        self.cluster.wait_running(group, active, STEP_TIMEOUT_SECONDS)
+        acknowledged = self._wait_for_new_writes(group)
+        assert acknowledged - self._stored(group, active) == set(), f"{group} on {active} lost these writes"
 
     def _wait_for_new_writes(self, group: str) -> set[int]:
         before = len(self._acknowledged(group))
@@ -277,5 +281,6 @@ def test_new_version_starts_from_disks_left_by_power_loss(cluster: UpgradableClu
     for name in cluster.members:
         cluster.lab.power_on(name)
     workload.settle()
-    workload.check(cluster.wait_running("db"))
+    for group in GROUPS:  # A directory starts on the other node if a file may have been changed outside hasys.
+        workload.check_group(group, cluster.wait_running(group))
     cluster.wait_upgraded()
