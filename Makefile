@@ -1,8 +1,10 @@
 # `make help` lists the main targets. `make suites` lists those whose description begins with "suite:" or "tool:".
 VENV   := .venv
 BIN    := $(VENV)/bin
-# Every Debian package that `make test` needs. The suites of `make test-all` install their own.
-APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount util-linux nftables libnftables1 iproute2 \
+# The Debian packages for the Python environment, for the demo, and for most tests. Some suites install more.
+APT_VENV := python3-venv gcc python3-dev ca-certificates
+APT_DEMO := mount util-linux nftables libnftables1 iproute2
+APT    := $(APT_DEMO) git netbase curl \
 	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
 	pgbackrest pgbouncer bird2 frr \
 	bind9-dnsutils etcd-server etcd-client fence-agents resource-agents kmod redis-server
@@ -17,7 +19,7 @@ HELP   := hasys/manager/help/index.html.gz
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: fast fast-tests sources $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
+.PHONY: test-setup fast fast-tests sources $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
 
 # Prints the targets whose description matches $(1), without the prefix of the description.
 list = awk -F':.*\#\# ' '/^[a-z0-9-]+:.*\#\# / && $(1) {sub(/^(suite|tool): /, "", $$2); printf "  %-18s %s\n", $$1, $$2}' \
@@ -34,17 +36,22 @@ suites:  ## list the suites of `make e2e`, and the development tools
 	@$(call list,$$2 ~ /^tool: /)
 
 $(STAMP): requirements.lock pyproject.toml setup.py $(wildcard hasys/directories/native/*.[ch]) tools/setup.sh $(BIN)/python
-	@PYTHON="$(PYTHON)" VENV=$(VENV) APT="$(APT)" sh tools/setup.sh
+	@PYTHON="$(PYTHON)" VENV=$(VENV) APT="$(APT_VENV)" sh tools/setup.sh
 	@touch $@
 
 $(BIN)/python:  # The file is missing before the first setup, and after the system's Python has changed version.
 
-setup: $(STAMP)  ## install the Python environment in .venv, and the Debian packages that the tests need
+setup: $(STAMP)  ## install the Python environment in .venv
+
+test-setup: $(STAMP)  # Without root, the tests whose programs are missing are skipped.
+	@sh tools/debian.sh --if-root $(APT)
 
 demo: $(STAMP)  ## run a cluster on this machine and show a failover (root)
+	@sh tools/debian.sh $(APT_DEMO) $(if $(filter --data,$(ARGS)),postgresql)
 	@$(BIN)/hasys demo $(ARGS)
 
 page: $(STAMP) web $(HELP)  ## run the demo in the web manager, where you inject the faults (root)
+	@sh tools/debian.sh $(APT_DEMO)
 	@$(BIN)/hasys demo --manager
 
 # Under these two targets an unexpected skip is a failure: see tests/skips.py.
@@ -121,10 +128,10 @@ FAST := $(BIN)/pytest -q --durations=25 -n 2 --dist worksteal -m "not deep"
 unit: $(STAMP)  ## run the pure tests, which use no real processes, sockets or TLS
 	@$(FAST) tests/unit $(ARGS)
 
-integration: $(STAMP)  ## run the other tests that need no cluster: processes, TLS, simulations, project checks
+integration: test-setup  ## run the other tests that need no cluster: processes, TLS, simulations, project checks
 	@$(FAST) $(INTEGRATION) $(ARGS)
 
-fast-tests: $(STAMP)  # One pytest run for both targets keeps the two workers busy until the end.
+fast-tests: test-setup  # One pytest run for both targets keeps the two workers busy until the end.
 	@$(FAST) tests/unit $(INTEGRATION)
 
 ALL_SUITES = $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# suite: .*/\1/p' $(MAKEFILE_LIST))
@@ -142,85 +149,85 @@ sim-leases: $(STAMP)  ## suite: simulate the lease protocol in virtual time, wit
 histories: $(STAMP)  ## suite: every simulation of `make integration`, with 30 times as many histories (long); TIMES=30
 	@HASYS_TIMES=$(or $(TIMES),30) $(BIN)/pytest -q -n 2 --dist worksteal --timeout 0 tests/sim tests/scenarios $(ARGS)
 
-linearize: $(STAMP)  ## suite: check that real stores are linearizable under faults (long); ARGS="--minutes 10 --seed 1"
+linearize: test-setup  ## suite: check that real stores are linearizable under faults (long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.chaos.linearize $(ARGS)
 
-linearize-etcd: $(STAMP)  ## suite: check linearizability with etcd as the store (long); ARGS="--minutes 10 --seed 1"
+linearize-etcd: test-setup  ## suite: check linearizability with etcd as the store (long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.chaos.linearize --etcd $(ARGS)
 
 fuzz: $(STAMP)  ## suite: coverage-guided fuzzing of every decoder (long); ARGS="--seconds 600 manifest lease"
 	@$(BIN)/pip install -qq --disable-pip-version-check --no-deps --require-hashes -r tests/fuzz/requirements.txt
 	@$(BIN)/python -m tests.fuzz $(ARGS)
 
-lifecycle: $(STAMP)  ## suite: random faults and operator commands must lose no acknowledged write (root, long); ARGS="--minutes 30 --seed 1"
+lifecycle: test-setup  ## suite: random faults and operator commands must lose no acknowledged write (root, long); ARGS="--minutes 30 --seed 1"
 	@$(BIN)/python -m tests.e2e.randomized.lifecycle $(ARGS)
 
-chaos: $(STAMP)  ## suite: two or three simultaneous random faults on a live cluster (root, long); ARGS="--minutes 30 --seed 1"
+chaos: test-setup  ## suite: two or three simultaneous random faults on a live cluster (root, long); ARGS="--minutes 30 --seed 1"
 	@$(BIN)/python -m tests.e2e.randomized.storm $(ARGS)
 
-disasters: $(STAMP)  ## suite: random site outages, WAN failures and operator commands (root, long); ARGS="--minutes 30 --seed 1"
+disasters: test-setup  ## suite: random site outages, WAN failures and operator commands (root, long); ARGS="--minutes 30 --seed 1"
 	@$(BIN)/python -m tests.e2e.randomized.disasters $(ARGS)
 
-restarts: $(STAMP)  ## suite: redundancy must return within 10 s of each graceful member restart (root, long); ARGS="--times 1000 --labs 2"
+restarts: test-setup  ## suite: redundancy must return within 10 s of each graceful member restart (root, long); ARGS="--times 1000 --labs 2"
 	@$(BIN)/python -m tests.e2e.randomized.restarts $(ARGS)
 
-silences: $(STAMP)  ## suite: repeated silent node losses must stay within the failover bound (root, long); ARGS="--times 100 --profile fast"
+silences: test-setup  ## suite: repeated silent node losses must stay within the failover bound (root, long); ARGS="--times 100 --profile fast"
 	@$(BIN)/python -m tests.e2e.randomized.silences $(ARGS)
 
-endurance: $(STAMP)  ## suite: minutes of each kind of overload must cause no failover (root, long); ARGS="--minutes 10 --only disk"
+endurance: test-setup  ## suite: minutes of each kind of overload must cause no failover (root, long); ARGS="--minutes 10 --only disk"
 	@$(BIN)/python -m tests.e2e.randomized.endurance $(ARGS)
 
-powercuts: $(STAMP)  ## suite: real stores on disks that lose unsynced writes (root, long); ARGS="--times 50"
+powercuts: test-setup  ## suite: real stores on disks that lose unsynced writes (root, long); ARGS="--times 50"
 	@$(BIN)/python -m tests.chaos.powercuts $(ARGS)
 
-kills: $(STAMP)  ## suite: killing real stores must lose no acknowledged write (long); ARGS="--times 1000"
+kills: test-setup  ## suite: killing real stores must lose no acknowledged write (long); ARGS="--times 1000"
 	@$(BIN)/python -m tests.chaos.kills $(ARGS)
 
-directories: $(STAMP)  ## suite: random faults of replicated directory workers (root, long); ARGS="--minutes 10 --seed 1 --nodes 3 --write-back"
+directories: test-setup  ## suite: random faults of replicated directory workers (root, long); ARGS="--minutes 10 --seed 1 --nodes 3 --write-back"
 	@$(BIN)/python -m tests.integration.directories.kernel.random $(ARGS)
 
-databases: $(STAMP)  ## suite: failovers and switchovers of real databases while a client writes (root, long); TIMES=20 MINUTES=60 SEED=1 SWITCHOVERS=500
+databases: test-setup  ## suite: failovers and switchovers of real databases while a client writes (root, long); TIMES=20 MINUTES=60 SEED=1 SWITCHOVERS=500
 	@sh tools/debian.sh mariadb-server
 	@HASYS_SWITCHOVERS=$(or $(SWITCHOVERS),500) HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases
 
-adoption: $(STAMP)  ## suite: repeated and interrupted adoptions from keepalived, Pacemaker and Patroni (root, long); TIMES=20 ARGS="-k patroni"
+adoption: test-setup  ## suite: repeated and interrupted adoptions from keepalived, Pacemaker and Patroni (root, long); TIMES=20 ARGS="-k patroni"
 	@sh tools/debian.sh $(PACEMAKER) $(PATRONI)
 	@HASYS_TIMES=$(or $(TIMES),20) $(BIN)/pytest -q -s tests/e2e/adoption $(ARGS)
 
-promotable: $(STAMP)  ## suite: random faults of a promotable Redis and MariaDB while a client writes (root, long); TIMES=20 SEED=1
+promotable: test-setup  ## suite: random faults of a promotable Redis and MariaDB while a client writes (root, long); TIMES=20 SEED=1
 	@sh tools/debian.sh resource-agents redis-server mariadb-server bc
 	@HASYS_TIMES=$(or $(TIMES),20) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/promotable $(ARGS)
 
-shares: $(STAMP)  ## suite: NFS and Samba clients while their share moves to another node (root)
+shares: test-setup  ## suite: NFS and Samba clients while their share moves to another node (root)
 	@sh tools/debian.sh samba smbclient nfs-ganesha nfs-ganesha-vfs rpcbind libnfs13
 	@$(BIN)/pytest -q tests/e2e/shares
 
-monitoring: $(STAMP)  ## suite: the alert rules and the dashboard, checked with Prometheus (root)
+monitoring: test-setup  ## suite: the alert rules and the dashboard, checked with Prometheus (root)
 	@sh tools/debian.sh prometheus
 	@$(BIN)/pytest -q tests/e2e/monitoring
 
 MODULES := hasys/modules/library/*/test.yaml
 
-modules: $(STAMP)  ## suite: install modules with the real programs, then kill, move and power them off (root, long); TIMES=5 ARGS="-k redis"
+modules: test-setup  ## suite: install modules with the real programs, then kill, move and power them off (root, long); TIMES=5 ARGS="-k redis"
 	@sh tools/debian.sh curl resource-agents dnf rpm ovmf swtpm swtpm-tools $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
 	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/modules $(ARGS)
 
 GUESTS := qemu-system-x86 mmdebstrap flex bison bc xz-utils
 
-arbiter: $(STAMP)  ## suite: the arbiter on real NFS, SMB and S3 servers, in guests (root, QEMU, long); ARGS="-k nfs"
+arbiter: test-setup  ## suite: the arbiter on real NFS, SMB and S3 servers, in guests (root, QEMU, long); ARGS="-k nfs"
 	@sh tools/debian.sh $(GUESTS) samba smbclient
 	@$(BIN)/pytest -q -s tests/e2e/arbiter $(ARGS)
 
-modules-drbd: $(STAMP)  ## suite: the same faults for modules with their data on DRBD, in guests (root, QEMU, long); TIMES=5 ARGS="-k mariadb"
+modules-drbd: test-setup  ## suite: the same faults for modules with their data on DRBD, in guests (root, QEMU, long); TIMES=5 ARGS="-k mariadb"
 	@sh tools/debian.sh $(GUESTS) $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
 	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/vm/test_modules.py $(ARGS)
 
-postgresql: $(STAMP)  ## suite: PostgreSQL replication on real servers: all tests, then random faults (root, long); ARGS="--minutes 10 --seed 1"
+postgresql: test-setup  ## suite: PostgreSQL replication on real servers: all tests, then random faults (root, long); ARGS="--minutes 10 --seed 1"
 	@sh tools/debian.sh faketime
 	@$(BIN)/pytest -q tests/integration/postgresql/kernel
 	@$(MAKE) --no-print-directory postgresql-faults
 
-postgresql-versions: $(STAMP)  ## suite: the PostgreSQL tests on each major version (root, long); POSTGRESQL_VERSIONS="13 18" ARGS="-m 'not deep'"
+postgresql-versions: test-setup  ## suite: the PostgreSQL tests on each major version (root, long); POSTGRESQL_VERSIONS="13 18" ARGS="-m 'not deep'"
 	@sh tools/debian.sh faketime
 	@sh tools/postgresql.sh $(POSTGRESQL_VERSIONS)
 	@sh tools/pgbackrest.sh
@@ -231,7 +238,7 @@ postgresql-versions: $(STAMP)  ## suite: the PostgreSQL tests on each major vers
 			tests/e2e/two_nodes/test_two_nodes_postgresql.py $(ARGS) || failed="$$failed $$version"; \
 	done; [ -z "$$failed" ] || { echo "failed on PostgreSQL$$failed"; exit 1; }
 
-postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL replication (root, long); ARGS="--minutes 10 --seed 1"
+postgresql-faults: test-setup  ## suite: only the random faults of PostgreSQL replication (root, long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random $(ARGS)
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random --mode mixed $(ARGS)
 
@@ -242,106 +249,106 @@ DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)
 LAB := $(BIN)/pytest -q --durations=25 -n 3 --dist loadfile --no-loadscope-reorder
 
-lab: $(STAMP)  ## suite: the short tests of clusters and kernel drivers, in namespaces (root)
+lab: test-setup  ## suite: the short tests of clusters and kernel drivers, in namespaces (root)
 	@$(LAB) -m "(smoke or not (deep or long)) and not exclusive" $(KERNELS)
 
-kernel: $(STAMP)  ## suite: only the kernel drivers of `make lab`, without whole clusters (root)
+kernel: test-setup  ## suite: only the kernel drivers of `make lab`, without whole clusters (root)
 	@$(LAB) -m "not (deep or long or exclusive)" $(DRIVERS) $(ARGS)
 
-overload: $(STAMP)  ## suite: the tests that saturate this machine or need it idle; run nothing else meanwhile (root)
+overload: test-setup  ## suite: the tests that saturate this machine or need it idle; run nothing else meanwhile (root)
 	@$(BIN)/pytest -q -m exclusive $(KERNELS)
 
-deep: $(STAMP)  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
+deep: test-setup  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
 	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server bc $(PACEMAKER) $(PATRONI) \
 		redis-server tgt qemu-utils qemu-block-extra
 	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 
-long: $(STAMP)  ## suite: the tests marked long, one at a time: etcd, upgrades, two nodes, the matrix, large clusters (root, long)
+long: test-setup  ## suite: the tests marked long, one at a time: etcd, upgrades, two nodes, the matrix, large clusters (root, long)
 	@sh tools/debian.sh faketime $(PACEMAKER) $(PATRONI)
 	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
-two-nodes: $(STAMP)  ## suite: every row of docs/guides/two-nodes.md on real nodes (root, long); ARGS="-x"
+two-nodes: test-setup  ## suite: every row of docs/guides/two-nodes.md on real nodes (root, long); ARGS="-x"
 	@$(BIN)/pytest -q tests/e2e/two_nodes/test_two_nodes.py tests/e2e/two_nodes/test_two_nodes_arbiter.py \
 		tests/e2e/two_nodes/test_two_nodes_alone_allowed.py tests/e2e/two_nodes/test_two_nodes_gateway.py $(ARGS)
 
-observers: $(STAMP)  ## suite: three voters and eight observers, which only run groups (root, long); ARGS="-x"
+observers: test-setup  ## suite: three voters and eight observers, which only run groups (root, long); ARGS="-x"
 	@$(BIN)/pytest -q -s tests/e2e/membership/test_observers.py $(ARGS)
 
-many-groups: $(STAMP)  ## suite: 256 groups, and the loss of the node that runs half of them (root, long); ARGS="-x"
+many-groups: test-setup  ## suite: 256 groups, and the loss of the node that runs half of them (root, long); ARGS="-x"
 	@$(BIN)/pytest -q -s tests/e2e/failover/test_many_groups.py $(ARGS)
 
-upgrade: $(STAMP)  ## suite: rolling upgrade with a database, a directory and the manager (root, long); HASYS_OLD=COMMIT ARGS="-x"
+upgrade: test-setup  ## suite: rolling upgrade with a database, a directory and the manager (root, long); HASYS_OLD=COMMIT ARGS="-x"
 	@$(BIN)/pytest -q -s tests/e2e/upgrade/test_upgrade.py tests/e2e/upgrade/test_upgrade_data.py $(ARGS)
 
-etcd: $(STAMP)  ## suite: etcd as the store: engine, simulation, commands, linearizability, faults and migration (root, long)
+etcd: test-setup  ## suite: etcd as the store: engine, simulation, commands, linearizability, faults and migration (root, long)
 	@$(BIN)/pytest -q tests/conformance/test_etcd.py tests/sim/test_grants_etcd.py tests/integration/cli/test_etcd.py \
 		tests/e2e/etcd/test_etcd.py tests/e2e/etcd/test_etcd_separate_network.py \
 		tests/e2e/etcd/test_etcd_edge_cases.py tests/e2e/etcd/test_etcd_migration.py $(ARGS)
 	@$(BIN)/python -m tests.chaos.linearize --etcd
 	@$(MAKE) matrix-etcd
 
-matrix-etcd: $(STAMP)  ## suite: the failover tests with etcd as the store (root, long); ARGS="-x"
+matrix-etcd: test-setup  ## suite: the failover tests with etcd as the store (root, long); ARGS="-x"
 	@HASYS_LAB_STORE=etcd $(BIN)/pytest -q tests/e2e/failover/test_failover_loss.py tests/e2e/failover/test_failover_processes.py \
 		tests/e2e/failover/test_public_network.py tests/e2e/matrix $(ARGS)
 
-matrix: $(STAMP)  ## suite: every test that proves a row of docs/development/matrix.md (root, long); ARGS="-x"
+matrix: test-setup  ## suite: every test that proves a row of docs/development/matrix.md (root, long); ARGS="-x"
 	@$(BIN)/python -m tests.e2e.matrix $(ARGS)
 
-install-test: $(STAMP)  ## suite: install, use and remove the packages on bare Debian machines (root, long); ARGS="--suite trixie"
+install-test: test-setup  ## suite: install, use and remove the packages on bare Debian machines (root, long); ARGS="--suite trixie"
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/install $(ARGS)
 
-package-test: $(STAMP)  ## suite: install, upgrade and remove hasys and hasys-python with apt and dnf (root, micromamba, long)
+package-test: test-setup  ## suite: install, upgrade and remove hasys and hasys-python with apt and dnf (root, micromamba, long)
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils rpm createrepo-c
 	@$(BIN)/python -m tools.packages deb rpm python
 	@$(BIN)/pytest -q -s tests/e2e/packages $(ARGS)
 
-arm64: $(STAMP)  ## suite: a failover of two emulated nodes that run the ARM64 packages (root, QEMU, micromamba, long)
+arm64: test-setup  ## suite: a failover of two emulated nodes that run the ARM64 packages (root, QEMU, micromamba, long)
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils qemu-system-arm kmod cpio
 	@$(BIN)/python -m tools.packages deb python --machine aarch64
 	@$(BIN)/pytest -q -s tests/e2e/arm64 $(ARGS)
 
-manual: $(STAMP)  ## suite: run the commands of the tutorial and the guides on Debian machines (root, long); ARGS="-k backup"
+manual: test-setup  ## suite: run the commands of the tutorial and the guides on Debian machines (root, long); ARGS="-k backup"
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
 
-host-networks: $(STAMP)  ## suite: firewalld, ufw, NetworkManager, systemd-networkd, Docker; bonds, VLANs and bridges (root, long)
+host-networks: test-setup  ## suite: firewalld, ufw, NetworkManager, systemd-networkd, Docker; bonds, VLANs and bridges (root, long)
 	@sh tools/debian.sh $(GUESTS) dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/host_networks tests/e2e/vm/test_stacked_interfaces.py $(ARGS)
 
-old-systems: $(STAMP)  ## suite: replicated directories on Linux 5.10, and hasys on glibc 2.28 (root, QEMU, long); ARGS="-k glibc"
+old-systems: test-setup  ## suite: replicated directories on Linux 5.10, and hasys on glibc 2.28 (root, QEMU, long); ARGS="-k glibc"
 	@sh tools/debian.sh $(GUESTS)
 	@sh tools/guest-python.sh
 	@sh tools/glibc.sh
 	@$(BIN)/pytest -q tests/e2e/old_systems $(ARGS)
 
-vm-test: $(STAMP)  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
+vm-test: test-setup  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
 	@sh tools/debian.sh $(GUESTS) mariadb-server dpkg-dev elfutils qemu-utils qemu-block-extra
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/vm $(ARGS)
 
-oldkernel: $(STAMP)  ## suite: failover in Debian 11 guests with cgroup v1 and v2 (root, QEMU, micromamba, long); ARGS="-k legacy"
+oldkernel: test-setup  ## suite: failover in Debian 11 guests with cgroup v1 and v2 (root, QEMU, micromamba, long); ARGS="-k legacy"
 	@sh tools/debian.sh $(GUESTS)
 	@sh tools/guest-python.sh
 	@HASYS_VM_BOOT=$${HASYS_VM_BOOT:-900} $(BIN)/pytest -q -s tests/e2e/oldkernel $(ARGS)
 
-selinux: $(STAMP)  ## suite: failover and 'hasys doctor' under SELinux and AppArmor, in guests (root, long)
+selinux: test-setup  ## suite: failover and 'hasys doctor' under SELinux and AppArmor, in guests (root, long)
 	@sh tools/debian.sh $(GUESTS) mariadb-client
 	@$(BIN)/pytest -q -s tests/e2e/vm/test_selinux.py $(ARGS)
 
-bench: $(STAMP)  ## measure failover against keepalived and Pacemaker (root, long); ARGS="--runs 30"
+bench: test-setup  ## measure failover against keepalived and Pacemaker (root, long); ARGS="--runs 30"
 	@sh tools/debian.sh pacemaker corosync pacemaker-cli-utils resource-agents
 	@$(BIN)/python -m bench.failover $(ARGS)
 
-bench-store: $(STAMP)  ## tool: measure the store against etcd and PySyncObj (root to install etcd, long); ARGS="--quick --only writes"
+bench-store: test-setup  ## tool: measure the store against etcd and PySyncObj (root to install etcd, long); ARGS="--quick --only writes"
 	@sh tools/debian.sh etcd-server etcd-client
 	@$(BIN)/python -m bench.store $(ARGS)
 
-bench-databases: $(STAMP)  ## tool: measure replicated PostgreSQL against Patroni (root, long); ARGS="--runs 10 --product hasys"
+bench-databases: test-setup  ## tool: measure replicated PostgreSQL against Patroni (root, long); ARGS="--runs 10 --product hasys"
 	@sh tools/debian.sh postgresql patroni etcd-server etcd-client python3-etcd vip-manager
 	@$(BIN)/python -m bench.databases $(ARGS)
 
@@ -354,10 +361,10 @@ proto-check: $(STAMP)  ## tool: check that the generated code is up to date
 korean: $(STAMP)  ## tool: add new messages to the Korean catalog, hasys/locale/ko.po, and compile it
 	@$(BIN)/python -m tools.messages
 
-pythons: $(STAMP)  ## suite: the lock file, fast tests and demo with each Python found (root, long); PYTHON="python3.12 /opt/py/bin/python3.14"
+pythons: test-setup  ## suite: the lock file, fast tests and demo with each Python found (root, long); PYTHON="python3.12 /opt/py/bin/python3.14"
 	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py pythons
 
-lowest newest: $(STAMP)
+lowest newest: test-setup
 	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py $@
 
 lowest:  ## suite: the fast tests and demo with the lowest dependency versions that pyproject.toml allows (root, long)
@@ -370,21 +377,21 @@ lock:  ## tool: pin every dependency, with hashes
 	@sh tools/lock.sh
 
 packages: $(STAMP)  ## build the wheel, sdist, .deb and .rpm in dist/; ARGS="deb --machine aarch64"
-	@sh tools/debian.sh rpm lintian elfutils
+	@sh tools/debian.sh git rpm lintian elfutils
 	@$(BIN)/python -m tools.packages $(ARGS)
 
-sdk: $(NODE)  ## suite: build the Python, Node.js and Go clients in dist/, and run their examples on a cluster (root)
+sdk: test-setup $(NODE)  ## suite: build the Python, Node.js and Go clients in dist/, and run their examples on a cluster (root)
 	@sh tools/debian.sh golang-go golang-google-grpc-dev golang-google-protobuf-dev golang-gopkg-yaml.v3-dev
 	@VENV=$(abspath $(VENV)) sh tools/sdk.sh
 	@$(BIN)/pytest -q tests/e2e/sdk $(ARGS)
 
-wine: $(STAMP)  ## suite: the command line, a witness and the web manager with Python for Windows, under Wine (root, long)
+wine: test-setup  ## suite: the command line, a witness and the web manager with Python for Windows, under Wine (root, long)
 	@$(BIN)/mypy --platform win32 --follow-imports silent hasys/portable
 	@$(BIN)/python -m tools.packages wheel
 	@VENV=$(VENV) sh tools/wine.sh dist/windows/*.whl
 	@$(BIN)/pytest -q tests/e2e/windows $(ARGS)
 
-ansible: $(STAMP)  ## suite: build the Ansible collection in dist/, and run its playbooks on lab machines (root, long)
+ansible: test-setup  ## suite: build the Ansible collection in dist/, and run its playbooks on lab machines (root, long)
 	@VENV=$(abspath $(VENV)) sh tools/ansible.sh
 	@$(BIN)/pytest -q tests/e2e/ansible $(ARGS)
 
@@ -422,15 +429,15 @@ BUILT := hasys/manager/page/index.html
 $(BUILT): $(wildcard $(shell git ls-files web proto/hasys/manager 2>/dev/null))
 	@$(MAKE) --no-print-directory web
 
-browser: $(STAMP) $(BUILT) $(HELP)  ## suite: the web manager in a real browser, on a real cluster (root)
+browser: test-setup $(BUILT) $(HELP)  ## suite: the web manager in a real browser, on a real cluster (root)
 	@sh tools/debian.sh chromium-headless-shell
 	@$(BIN)/pytest -q --durations=5 -m "$(or $(MARKS),not deep)" tests/e2e/browser $(ARGS)
 
-pictures: $(STAMP) web  ## tool: regenerate the screenshots of the web manager's manual (root)
+pictures: test-setup web  ## tool: regenerate the screenshots of the web manager's manual (root)
 	@sh tools/debian.sh chromium-headless-shell
 	@HASYS_PICTURES=1 $(BIN)/pytest -q tests/e2e/browser/test_manual.py
 
-screenshots: $(STAMP) web  ## tool: check every page of the web manager and save its screenshots in out/screenshots (root)
+screenshots: test-setup web  ## tool: check every page of the web manager and save its screenshots in out/screenshots (root)
 	@sh tools/debian.sh chromium-headless-shell
 	@HASYS_SCREENSHOTS=out/screenshots $(BIN)/pytest -q -m deep tests/e2e/browser/test_all_pages.py $(ARGS)
 

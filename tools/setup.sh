@@ -1,8 +1,9 @@
 #!/bin/sh
-# Creates $VENV from requirements.lock, and installs the missing Debian packages in $APT, which requires root.
+# Creates $VENV from requirements.lock, after installing the missing Debian packages in $APT. A user other than root
+# may have a Python and a compiler from elsewhere, so missing packages alone are no error.
 set -eu
 # shellcheck disable=SC2086
-[ -z "${APT:-}" ] || sh tools/debian.sh $APT
+[ -z "${APT:-}" ] || sh tools/debian.sh --if-root $APT
 if ! "$VENV/bin/python" -c '' 2>/dev/null; then  # It does not exist, or a system upgrade removed its Python.
     python=$(sh tools/python.sh)
     [ ! -e "$VENV/pyvenv.cfg" ] || clear=--clear

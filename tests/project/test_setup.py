@@ -1,7 +1,9 @@
-"""Tests for the scripts of ``make setup``, which find a Python interpreter or explain why the given one is unusable."""
+"""Tests for the scripts of ``make setup``, which find a Python interpreter and install Debian packages."""
 
 from __future__ import annotations
 
+import os
+import re
 import shutil
 import subprocess
 import sys
@@ -10,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests import ROOT
+from tests.support.makefile import dry_run
 
 LAUNCHER_ONLY_SCRIPT = "echo 'not installed: this is only its launcher' >&2; exit 127"
 
@@ -93,3 +96,50 @@ def test_installed_nodejs_is_used_when_new_enough(
 def test_non_debian_system_prints_required_packages_and_continues(bin_dir: Path) -> None:
     result = run_script(bin_dir, "tools/debian.sh", "nftables", "iproute2")
     assert (result.returncode, "nftables iproute2" in result.stderr) == (0, True)
+
+
+INSTALLATION = """
+[ "$1" != update ] || exit 0
+cd "$DPKG_ROOT"
+usr/sbin/policy-rc.d || echo "start refused: $?" >&2
+touch lib/systemd/system/named.service etc/init.d/named
+ln -s /lib/systemd/system/named.service etc/systemd/system/multi-user.target.wants/
+ln -s /lib/systemd/system/named.service etc/systemd/system/bind9.service
+ln -s ../init.d/named etc/rc2.d/S01named
+ln -s /lib/systemd/system/cron.service etc/systemd/system/multi-user.target.wants/
+"""
+"""What apt does for BIND, while the administrator enables cron."""
+
+
+def install_bind(root: Path, *options: str, user: int = 0, ending: str = "") -> subprocess.CompletedProcess[str]:
+    for name in ("etc/systemd/system/multi-user.target.wants", "etc/rc2.d", "etc/init.d", "lib/systemd/system"):
+        (root / name).mkdir(parents=True)
+    (root / "usr/sbin").mkdir(parents=True)
+    (root / "lib/systemd/system/cron.service").touch()
+    (root / "etc/rc2.d/S01ssh").symlink_to("../init.d/ssh")
+    for name, script in {"id": f"echo {user}", "dpkg-query": "exit 1", "apt-get": INSTALLATION + ending}.items():
+        add_program(root, name, script)
+    return run_script(root, "tools/debian.sh", *options, "bind9", DPKG_ROOT=str(root), PATH=f"{root}:{os.defpath}")
+
+
+@pytest.mark.parametrize(("ending", "status"), [("", 0), ("exit 100", 100), ("kill -TERM $PPID", 1)])
+def test_installed_services_are_neither_started_nor_left_enabled(tmp_path: Path, ending: str, status: int) -> None:
+    result = install_bind(tmp_path, ending=ending)
+    assert (result.returncode, result.stderr) == (status, "start refused: 101\n")
+    assert {path.name for path in tmp_path.rglob("*") if path.is_symlink()} == {"S01ssh", "cron.service", "K01named"}
+    assert not (tmp_path / "usr/sbin/policy-rc.d").exists()
+
+
+@pytest.mark.parametrize(("options", "status"), [((), 1), (("--if-root",), 0)])
+def test_user_without_root_is_told_what_is_missing(tmp_path: Path, options: tuple[str, ...], status: int) -> None:
+    result = install_bind(tmp_path, *options, user=1000)
+    assert (result.returncode, result.stderr.split()[-1]) == (status, "bind9")
+
+
+def test_demo_and_unit_tests_install_no_server() -> None:
+    def packages(target: str) -> set[str]:
+        lists = re.findall(r'(?:APT="|debian\.sh )([^"\n]*)', dry_run(target, "--always-make"))
+        return set(" ".join(lists).split())
+
+    assert packages("unit") == {"python3-venv", "python3-dev", "gcc", "ca-certificates"}
+    assert packages("demo") - packages("unit") == {"mount", "util-linux", "nftables", "libnftables1", "iproute2"}

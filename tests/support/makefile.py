@@ -26,9 +26,9 @@ def _run(*command: str) -> str:
 
 
 @cache
-def dry_run(target: str) -> str:
+def dry_run(target: str, *options: str) -> str:
     """Return the commands of a target, including those of the targets that it calls."""
-    return _run("make", "--dry-run", target).replace("\\\n", " ")
+    return _run("make", "--dry-run", *options, target).replace("\\\n", " ")
 
 
 @dataclass(frozen=True)

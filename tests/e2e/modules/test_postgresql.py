@@ -26,7 +26,7 @@ from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.exclusive_resources import exclusive_resources_of
 from tests.support.lab.instrumented import Cluster
 
-pytestmark = [pytest.mark.timeout(3600), pytest.mark.skipif(not version(), reason="needs PostgreSQL: make setup")]
+pytestmark = [pytest.mark.timeout(3600), pytest.mark.skipif(not version(), reason="needs PostgreSQL: make test-setup")]
 
 SYSTEMD_DIR = Path("/usr/lib/systemd")
 GENERATOR = "system-generators/postgresql-generator"

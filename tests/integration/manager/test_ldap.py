@@ -71,7 +71,7 @@ def server(tmp_path_factory: pytest.TempPathFactory, starttls_port: int) -> Iter
     """Run ``slapd`` and yield its ``ldaps://`` URL and its certificate."""
     program = shutil.which("slapd", path="/usr/sbin:/usr/local/sbin")
     if program is None:
-        pytest.skip("needs Debian's slapd: make setup")
+        pytest.skip("needs Debian's slapd: make test-setup")
     directory = tmp_path_factory.mktemp("ldap")
     certificate, key = DataDirectory(directory).default_certificate()
     (directory / "data").mkdir()

@@ -20,7 +20,7 @@ from tests.support.lab.instrumented import Cluster
 
 DATABASE_VIP, POOLER_VIP = "10.77.0.100", "10.77.0.102"
 PASSWORD = "made-for-the-test"
-SKIP_REASON = "needs PostgreSQL and PgBouncer: make setup"
+SKIP_REASON = "needs PostgreSQL and PgBouncer: make test-setup"
 IS_INSTALLED = Path("/usr/sbin/pgbouncer").exists() and Path("/usr/bin/pg_createcluster").exists()
 TIMEOUT_SECONDS = 90.0
 _MANIFEST = """

@@ -61,7 +61,9 @@ archive_mode = on
 archive_command = '/bin/true'
 log_line_prefix = '%m [%p] %q%a '
 """
-SKIP_REASON = "" if os.geteuid() == 0 and (BIN_DIR / "postgres").exists() else "needs root and PostgreSQL: make setup"
+SKIP_REASON = (
+    "" if os.geteuid() == 0 and (BIN_DIR / "postgres").exists() else "needs root and PostgreSQL: make test-setup"
+)
 """The reason why no environment can be created on this machine, or empty if one can."""
 
 
