@@ -20,7 +20,13 @@ _OVERRIDDEN_SETTING = re.compile(r"(primary_conninfo|primary_slot_name)\b")
 _COMMENT = re.compile(r"#(?!!|include(?:dir)?\s+\S+$)|;|//")
 _TRAILING_COMMENT = re.compile(r"""\s+#[^"']*$""")
 _SETTING = re.compile(r"(?:export )?([A-Za-z][\w.-]{0,47})(?: ?[=:] ?| )(.*?);?")
-_PER_NODE_SETTING = re.compile(r"(server[-_]?id|node[-_.]?(name|id)|report[-_]host|broker\.id)\b", re.IGNORECASE)
+_PER_NODE_SETTING = re.compile(
+    r"(server[-_]?id|node[-_.]?(name|id)|report[-_]host|broker\.id"
+    # These depend on the role that a PostgreSQL server had under another manager, and hasys overrides them.
+    r"|recovery_target(_(name|time|xid|lsn|timeline))?|archive_cleanup_command|recovery_end_command"
+    r"|promote_trigger_file|synchronous_standby_names)\b",
+    re.IGNORECASE,
+)
 _PUBLIC_SETTING = re.compile(
     r"bind([-_]address(es)?)?|listen(er|[-_]address(es)?)?|port|user|group|(log_)?timezone|max[-_]connections",
     re.IGNORECASE,

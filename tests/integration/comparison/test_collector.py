@@ -142,6 +142,15 @@ def test_connection_of_a_postgresql_standby_is_not_compared(n1: Node, n2: Node) 
     assert compare(n1, n2) == {}
 
 
+def test_settings_that_patroni_writes_for_one_role_are_not_compared(n1: Node, n2: Node) -> None:
+    targets = "".join(f"recovery_target{what} = ''\n" for what in ("", "_lsn", "_name", "_time", "_timeline", "_xid"))
+    n1.write("/etc/app/conf.d/z.conf", "work_mem = 8MB\nsynchronous_standby_names = 'n2'\n")
+    n2.write("/etc/app/conf.d/z.conf", f"work_mem = 8MB\n{targets}")
+    assert compare(n1, n2) == {}
+    n2.write("/etc/app/conf.d/z.conf", f"work_mem = 8MB\n{targets}recovery_min_apply_delay = '1h'\n")
+    assert compare(n1, n2) != {}
+
+
 def test_quarantine_beside_a_data_directory_is_not_compared(n1: Node, n2: Node) -> None:
     for node in (n1, n2):
         node.write("/etc/app/conf.d/z.conf", "rules = /srv/pg/data/pg_hba.conf\n")
