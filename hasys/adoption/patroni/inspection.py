@@ -7,6 +7,7 @@ import json
 import socket
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -47,9 +48,10 @@ def inspect(inspection: Inspection) -> AdoptionPlan:
             dynamic=json.dumps(cluster.dynamic, indent=1),
             leader=nodes[0],
             tags={member.node: member.tags for member in members},
+            find_server=None,
         )
         database = next(entry for entry in adoption.result.objects if entry["kind"] == "PostgreSQL")
-        values = _read_values(locate_server(installation, database["spec"]["cluster"]))
+        values = _read_values(locate_server(installation.data, database["spec"]["cluster"]))
     except HasysError as e:
         adoption.obstacles.append(str(e))
         return adoption
@@ -131,25 +133,18 @@ def _resolve(host: str) -> tuple[str, ...]:
         return ()
 
 
-def locate_server(installation: Installation, name: str) -> PostgresCluster:
+def locate_server(data: Path, name: str) -> PostgresCluster:
     """Return the instance ``name`` as hasys finds it. Raise ``HasysError`` unless it is the one that Patroni runs."""
     cluster = find_cluster(name)
-    if cluster.data.resolve() != installation.data.resolve():
+    if cluster.data.resolve() != data.resolve():
         raise Refused(
             msg(
                 "adopt_patroni.other_data",
                 "Patroni runs {actual} on this node, but {config} belongs to {expected}; use the same directory on "
                 "every member, and set data_directory if the configuration lies outside of it",
-                actual=installation.data,
+                actual=data,
                 config=cluster.config,
                 expected=cluster.data,
-            )
-        )
-    if not cluster.socket_dir.is_absolute():
-        raise Refused(
-            msg(
-                "adopt_patroni.socket_relative",
-                "hasys needs an absolute path in unix_socket_directories; change it, and run 'patronictl restart'",
             )
         )
     return cluster

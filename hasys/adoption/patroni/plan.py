@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 from hasys.adoption.patroni.installation import is_on, lookup
 from hasys.adoption.patroni.rest_api import WILDCARD_HOSTS, split_address
 from hasys.adoption.patroni.vip_manager import VipManager
+from hasys.importing.patroni.server_checks import delayed_standby_message, encrypted_key_message
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.resources.postgresql.handover import pin
@@ -104,10 +105,7 @@ def find_obstacles(cluster: LiveCluster) -> Iterator[str]:
             "give the device to hasys (see 'hasys docs fencing')",
         )
     if lookup(cluster.config, "restapi", "keyfile_password"):
-        yield msg(
-            "adopt_patroni.encrypted_key",
-            "hasys cannot answer the health checks with an encrypted key; remove the passphrase from restapi.keyfile",
-        )
+        yield encrypted_key_message()
     named = pin.parse_names(str(cluster.postgresql_setting("parameters", "synchronous_standby_names") or ""))
     if foreign := {name.lower() for name in named.names} - {"*", *(member.name.lower() for member in cluster.members)}:
         yield msg(
@@ -116,7 +114,7 @@ def find_obstacles(cluster: LiveCluster) -> Iterator[str]:
             names=", ".join(sorted(foreign)),
         )
     if cluster.postgresql_setting("recovery_conf", "recovery_min_apply_delay"):
-        yield msg("adopt_patroni.delayed", "hasys has no delayed standbys; remove recovery_min_apply_delay")
+        yield delayed_standby_message()
 
 
 def _find_member_obstacles(cluster: LiveCluster, member: Member) -> Iterator[str]:

@@ -87,7 +87,7 @@ class _LocalMember:
 
     # ------------------------------------------------------------ adoption
     def pause(self) -> None:
-        self._server = locate_server(self._installation, self._spec.cluster)
+        self._server = locate_server(self._installation.data, self._spec.cluster)
         self._check_endpoint()
         self._set_paused(True)
         if self._api.is_leader() != self._is_holder or self._api.status().get("state") != "running":
@@ -126,7 +126,7 @@ class _LocalMember:
 
     # ------------------------------------------------------------ reversal
     def start(self) -> None:
-        self._server = locate_server(self._installation, self._spec.cluster)
+        self._server = locate_server(self._installation.data, self._spec.cluster)
         dynamic = self._installation.read_dynamic_config()
         if self._is_holder and not self._is_other_member_leader():
             self._check_slots(dynamic)

@@ -19,9 +19,11 @@ from hasys.cli.output_translation import translate, warn
 from hasys.importing import hasys_v5, keepalived, patroni, safekit, sources
 from hasys.importing.hasys_v5.installation import translate_installation
 from hasys.importing.keepalived.stop_script_detection import read_script_file
+from hasys.importing.patroni.server_checks import LocalServer
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error, to_comment_text
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
+from hasys.portable import IS_WINDOWS
 
 _SAMPLE_LINES = 10
 """The number of untranslated lines that are shown for a file from which nothing could be imported."""
@@ -173,9 +175,17 @@ def patroni_(
     with _naming_source(name):
         result = patroni.translate(
             text, nodes, dynamic=dynamic_text, group=group, data_dir=data_dir, address=address, leader=leader,
-            primary_role=primary_role,
+            primary_role=primary_role, find_server=_find_patroni_server,
         )  # fmt: skip
     _print_manifest(result, name)
+
+
+def _find_patroni_server(name: str, data_dir: str) -> LocalServer | None:
+    if IS_WINDOWS:
+        return None
+    from hasys.adoption.patroni.local_server import find_local_server
+
+    return find_local_server(name, data_dir)
 
 
 @import_.command("safekit")

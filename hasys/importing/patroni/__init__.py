@@ -12,18 +12,18 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hasys.api.schema import string_formats
+from hasys.importing.patroni.server_checks import ServerFinder, check_server
 from hasys.importing.patroni.settings import Settings
 from hasys.importing.patroni.untranslated import DYNAMIC_KEYS, report, report_remaining
 from hasys.importing.result import ImportResult, parse_nodes, to_dns_label
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.unsafe_postgresql_settings import find_warnings
 
-OLDEST_VERSION = 13
 _LOCAL_KEYS = ("scope", "name", "restapi", "bootstrap", "tags")
+_DYNAMIC_SOURCE = "(show-config) "
 _TRUE, _FALSE = ("on", "true", "yes", "1"), ("off", "false", "no", "0", "")
 _DEBIAN_CONFIG_DIR = re.compile(r"/etc/postgresql/(\d+(?:\.\d)?/[^/]+)")
-_VERSION_IN_PATH = re.compile(r"/(?:postgresql/|pgsql[-/])(\d{1,2})(?:\.\d)?(?:/|$)")
 _SECRET_ARGUMENT = re.compile(r"pass|pwd|secret|token|key|credential|auth|://[^/\s]*@", re.IGNORECASE)
 _MAX_STOP_SECONDS = 3600
 _INTEGER = re.compile(r"-?[0-9]{1,9}")
@@ -42,16 +42,17 @@ def translate(
     leader: str = "",
     primary_role: str = "primary",
     tags: Mapping[str, Mapping[str, object]] | None = None,
+    find_server: ServerFinder | None = lambda name, data_dir: None,
 ) -> ImportResult:
     """Translate a patroni.yml, or a dynamic configuration alone. Raise ``Refused`` if hasys cannot run the cluster.
 
     ``nodes`` are arguments such as ``n1`` or ``n1=100``. The file belongs to the node with its ``name``, or else to the
     first. ``dynamic`` is YAML or JSON, and replaces ``bootstrap.dcs``. ``tags`` has the tags of the other nodes.
     ``leader`` is the node whose data is used. ``primary_role`` is passed to callbacks, and is ``master`` before
-    Patroni 4.
+    Patroni 4. ``find_server`` is None for an adoption, which examines the running cluster itself.
     """
     result = ImportResult()
-    local, shared = _read_configuration(result, text, dynamic)
+    local, shared = _read_configuration(result, text, dynamic, is_live=find_server is None)
     _refuse_unsupported(local, shared)
     scope = local.text("scope")
     group = group or (to_dns_label(scope, "db") if "$" not in scope else "db")
@@ -60,7 +61,10 @@ def translate(
     group_nodes = _translate_nodes(result, nodes, all_tags, is_synchronous=_is_synchronous(shared))
     group_spec = {"nodes": group_nodes, **_translate_stop_timeout(result, shared)}
     result.add_object("Group", group, group_spec)
+    data = data_dir or local.text("postgresql", "data_dir")
     spec: dict[str, Any] = {"cluster": _translate_directories(result, local, data_dir)}
+    if find_server is not None:
+        check_server(result, local, shared, data, address, find_server(spec["cluster"], data))
     if leader:
         spec["firstCopy"] = leader
     else:
@@ -110,13 +114,14 @@ def is_configuration(text: str) -> bool:
     return len(keys & markers) >= 2 and not keys & {"apiVersion", "services"}
 
 
-def _read_configuration(result: ImportResult, text: str, dynamic: str | None) -> tuple[Settings, Settings]:
-    """Return the local and the dynamic configuration."""
+def _read_configuration(
+    result: ImportResult, text: str, dynamic: str | None, *, is_live: bool
+) -> tuple[Settings, Settings]:
+    """Return the local and the dynamic configuration. ``is_live`` means that Patroni itself supplied the latter."""
     local = Settings.parse(text)
     if not any(local.has(key) for key in (*_LOCAL_KEYS, "postgresql", *DYNAMIC_KEYS)):
         raise Refused(msg("import_patroni.not_a_mapping", "the file has no settings of Patroni"))
-    is_local = any(local.has(key) for key in _LOCAL_KEYS) or local.has("postgresql", "data_dir")
-    if not is_local and dynamic is None:
+    if not _is_local(local) and dynamic is None:
         return Settings({}), local
     for key in DYNAMIC_KEYS:
         reason = msg("import_patroni.only_dynamic", "Patroni ignores this setting outside the dynamic configuration")
@@ -124,7 +129,7 @@ def _read_configuration(result: ImportResult, text: str, dynamic: str | None) ->
     if dynamic is not None:
         reason = msg("import_patroni.replaced_by_dynamic", "replaced by the dynamic configuration")
         report(result, local, ("bootstrap", "dcs"), reason)
-        return local, Settings.parse(dynamic, source="(show-config) ")
+        return local, Settings.parse(dynamic, _DYNAMIC_SOURCE) if is_live else _parse_dynamic(dynamic)
     result.record_behavior_difference(
         msg(
             "import_patroni.dynamic_missing",
@@ -133,6 +138,29 @@ def _read_configuration(result: ImportResult, text: str, dynamic: str | None) ->
         )
     )
     return local, local.pop_section("bootstrap", "dcs")
+
+
+def _is_local(settings: Settings) -> bool:
+    return any(settings.has(key) for key in _LOCAL_KEYS) or settings.has("postgresql", "data_dir")
+
+
+def _parse_dynamic(text: str) -> Settings:
+    """Raise ``Refused`` for any other file. It would lack synchronous_mode, and make the cluster asynchronous."""
+    try:
+        shared = Settings.parse(text, _DYNAMIC_SOURCE)
+    except Refused as error:
+        raise Refused(concat("--dynamic: ", error)) from None
+    # Patroni stores whatever 'edit-config' is given, so one local setting among dynamic ones proves nothing.
+    is_member_file = shared.has("bootstrap", "dcs") or (shared.has("name") and shared.has("postgresql", "data_dir"))
+    is_dynamic = any(map(shared.has, DYNAMIC_KEYS)) or (shared.has("postgresql") and not _is_local(shared))
+    if is_member_file or (list(shared) and not is_dynamic):
+        raise Refused(
+            msg(
+                "import_patroni.not_dynamic",
+                "--dynamic does not name the dynamic configuration; pass the output of 'patronictl show-config'",
+            )
+        )
+    return shared
 
 
 def _refuse_unsupported(local: Settings, shared: Settings) -> None:
@@ -144,16 +172,6 @@ def _refuse_unsupported(local: Settings, shared: Settings) -> None:
                 "import_patroni.standby_cluster",
                 "this is a standby cluster, which hasys would promote; import the primary cluster, and add these "
                 "servers to it as a remote site",
-            )
-        )
-    match = _VERSION_IN_PATH.search(local.text("postgresql", "bin_dir") or shared.text("postgresql", "bin_dir"))
-    if match and int(match[1]) < OLDEST_VERSION:
-        raise Refused(
-            msg(
-                "import_patroni.old_version",
-                "postgresql.bin_dir names PostgreSQL {version}; upgrade to {oldest} or later first",
-                version=match[1],
-                oldest=OLDEST_VERSION,
             )
         )
 

@@ -14,6 +14,7 @@ from typing import Any
 
 from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import msg
+from hasys.model.postgresql_endpoints import check_socket_directories, split_list
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import config_preservation, distribution_unit
 from hasys.resources.postgresql.distribution_unit import ServerUnit
@@ -62,7 +63,7 @@ class PostgresCluster:
     """The operating system user that the server runs as."""
     port: int
     sockets: tuple[Path, ...]
-    """The directories of the server's Unix sockets."""
+    """The directories of the server's Unix sockets. A relative one begins at the data directory."""
     log: Path | None
     """The distribution's log file. If it is None, hasys captures the end of the server's output."""
     listen_addresses: str = "localhost"
@@ -87,7 +88,7 @@ class PostgresCluster:
     @property
     def socket_dir(self) -> Path:
         """The socket directory through which hasys connects."""
-        return self.sockets[0]
+        return self.data / self.sockets[0]
 
     def program(self, name: str) -> str:
         return str(self.bin_dir / name)
@@ -170,12 +171,14 @@ def _read_settings(bin_dir: Path, config_dir: Path, user: str) -> dict[str, Any]
     """
     queries = {setting: _spawn_query(bin_dir, config_dir, user, setting) for setting in _QUERIED_SETTINGS}
     values = {setting: read_setting_query_result(config_dir, query) for setting, query in queries.items()}
+    if problem := check_socket_directories(values["unix_socket_directories"], values["data_directory"]):
+        raise PermanentError(problem)
     return {
         "data": Path(values["data_directory"]),
         "hba": Path(values["hba_file"]),
         "ident": Path(values["ident_file"]),
         "port": int(values["port"]),
-        "sockets": tuple(Path(name.strip()) for name in values["unix_socket_directories"].split(",")),
+        "sockets": tuple(map(Path, split_list(values["unix_socket_directories"]))),
         "listen_addresses": values["listen_addresses"],
         "ssl": values["ssl"] == "on",
         "wal_level": values["wal_level"],

@@ -425,10 +425,11 @@ class PostgresServer:
     def _remove_lock_files(self) -> None:
         (self.cluster.data / "postmaster.pid").unlink(missing_ok=True)
         for directory in self.cluster.sockets:
-            socket = directory / f".s.PGSQL.{self.cluster.port}"
+            socket = self.cluster.data / directory / f".s.PGSQL.{self.cluster.port}"
             lock = socket.with_name(f"{socket.name}.lock")
             owner = read_value(lock).splitlines()[1:2]
-            if not owner or not find_postmasters(Path(owner[0])):  # Otherwise another cluster now has the port.
+            is_private = socket.parent == self.cluster.data  # A clone brings the primary's lock file along.
+            if is_private or not owner or not find_postmasters(Path(owner[0])):  # Else another cluster has the port.
                 socket.unlink(missing_ok=True)
                 lock.unlink(missing_ok=True)
 
@@ -486,7 +487,7 @@ class PostgresServer:
         return (
             len(endpoint) == 2
             and self.is_running()
-            and endpoint != [str(self.cluster.port), str(self.cluster.socket_dir)]
+            and (endpoint[0], self.cluster.data / endpoint[1]) != (str(self.cluster.port), self.cluster.socket_dir)
         )
 
     async def _read_pid_file(self) -> list[str]:

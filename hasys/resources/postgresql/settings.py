@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING
 
 from hasys.linux import procfs
 from hasys.model.coded_messages import msg
+from hasys.model.postgresql_endpoints import LOOPBACK_ADDRESSES
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import distribution_unit, wal_retention
 from hasys.resources.postgresql.atomic_file_io import (
@@ -91,7 +92,6 @@ _PASSWORDLESS_RULE = re.compile(r"^[ \t]*host[^#\n]*[ \t](trust|ident)\b", re.M)
 """A network rule of pg_hba.conf that asks for no secret. It must not admit the superuser that hasys adds."""
 _START_CONF_MARKER = "# hasys starts and stops this cluster"
 _WAS_MANUAL = "# previous mode: manual\n"
-_LOOPBACK_ADDRESSES = {"localhost", "127.0.0.1", "::1", ""}
 _WILDCARD_ADDRESSES = {"*", "0.0.0.0", "::"}  # noqa: S104  # Only compared, never bound.
 
 
@@ -288,7 +288,7 @@ class ManagedConfig:
             return value.isdigit() and int(value) >= DEFAULT_WAL_SENDERS // 2
         # A virtual IP is added after the server starts, so clients can reach it only if it listens on all addresses.
         addresses = {address.strip() for address in value.split(",")}
-        return bool(addresses & _WILDCARD_ADDRESSES) if self.clients() else not addresses <= _LOOPBACK_ADDRESSES
+        return bool(addresses & _WILDCARD_ADDRESSES) if self.clients() else not addresses <= LOOPBACK_ADDRESSES
 
     def _required_values(self) -> dict[str, str]:
         return {setting.name: setting.value for setting in self.required()}

@@ -66,8 +66,8 @@ class Setup:
     is_debian: bool = True
     """Whether pg_createconfig_patroni writes the configuration.
 
-    Otherwise the data directory contains the settings, the members are not named like their nodes, and the REST API has
-    TLS and a password.
+    Otherwise the data directory contains the settings and the socket, the members are not named like their nodes, and
+    the REST API has TLS and a password.
     """
     is_synchronous: bool = True
     is_strict: bool = False
@@ -200,7 +200,7 @@ class PatroniLab:
         config["bootstrap"] = {"dcs": config["bootstrap"]["dcs"], "initdb": ["no-sync"]}
         for key in ("config_dir", "create_replica_method", "pg_clonecluster"):
             del config["postgresql"][key]
-        config["postgresql"] |= {"data_dir": self.data, "parameters": {"unix_socket_directories": "/run/postgresql"}}
+        config["postgresql"] |= {"data_dir": self.data, "parameters": {"unix_socket_directories": "."}}
 
     def _start_haproxy(self) -> None:
         tls = "" if self.setup.is_debian else " check-ssl verify none"

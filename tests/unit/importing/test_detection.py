@@ -95,3 +95,12 @@ def test_pipes_binaries_and_links_to_directories_are_listed_without_being_read(t
     (tmp_path / "script").write_bytes(b"# caf\xe9\r\ntrue\r\n")
     expected = {"loop": None, "pipe": None, "program": None, "script": "# caf\ufffd\ntrue\n"}
     assert sources.read_directory(tmp_path) == expected
+
+
+def test_import_on_a_patroni_member_examines_its_server(hasys: Run, tmp_path: Path) -> None:
+    arguments = ("import", "patroni", "-", *NODES, "--data-dir", samples.write_files(tmp_path, {"PG_VERSION": "10"}))
+    assert hasys(*arguments, text=samples.PATRONI).exit_code == 0
+    (tmp_path / "patroni.dynamic.json").write_text("{}")
+    result = hasys(*arguments, text=samples.PATRONI)
+    assert result.exit_code == exit_codes.REFUSED
+    assert has_message(result.stderr, "postgresql.version_too_old")

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from hasys.importing import patroni
+from hasys.importing.patroni.server_checks import LocalServer
 from hasys.importing.result import ImportResult
 from hasys.model.errors import Refused
 from tests.support.cli.import_results import specs, validation_errors
@@ -149,6 +150,12 @@ def test_unknown_settings_are_reported_with_their_line() -> None:
         (LOCAL + "bootstrap: {dcs: {standby_cluster: {host: dc1}}}", "import_patroni.standby_cluster"),
         (LOCAL + "bootstrap: {dcs: {synchronous_mode: ture}}", "import_patroni.invalid_mode"),
         (LOCAL + "  bin_dir: /usr/pgsql-9.6/bin", "import_patroni.old_version"),
+        (LOCAL.replace("/srv/pg/data/", "/var/lib/postgresql/10/main"), "import_patroni.old_data"),
+        (LOCAL.replace("/srv/pg/data/", "/var/lib/pgsql/9.6/data"), "import_patroni.old_data"),
+        (LOCAL + "  parameters: {unix_socket_directories: ''}", "postgresql.socket_unusable"),
+        (LOCAL + "  parameters: {unix_socket_directories: '@pg,/tmp'}", "postgresql.socket_unusable"),
+        (LOCAL + "  recovery_conf: {recovery_min_apply_delay: 1h}", "adopt_patroni.delayed"),
+        (LOCAL.replace("restapi:", f"restapi:\n  keyfile_password: {SECRET}"), "adopt_patroni.encrypted_key"),
         (LOCAL + f"  pre_promote: fence --password={SECRET}", "import_patroni.pre_promote"),
         (LOCAL.replace("/srv/pg/data/", "data"), "import_patroni.data_dir_required"),
         (LOCAL.replace("Shop_DB", "{{ name }}"), "import_patroni.template"),
@@ -175,3 +182,60 @@ def test_aliases_cannot_multiply_the_work() -> None:
 def test_service_registration_in_consul_is_reported_on_its_own() -> None:
     result = translate(LOCAL + "consul:\n  host: 192.0.2.1:8500\n  register_service: true\n")
     assert sum(has_message(line, "import_patroni.consul_service") for line in result.skipped) == 1
+
+
+def on_member(text: str, user: str = "postgres", listen: str = "*", **options: Any) -> ImportResult:
+    return translate(text, find_server=lambda name, data_dir: LocalServer(user, listen), **options)
+
+
+@pytest.mark.parametrize(
+    ("listen", "address"),
+    [("192.0.2.1:5432", "192.0.2.9/24"), ("127.0.0.1,db1", "192.0.2.9/24"), ("[::]:5432", "192.0.2.9/24"),
+     ("0.0.0.0:5432", "2001:db8::9/64")],
+)  # fmt: skip
+def test_address_on_which_the_server_does_not_listen_is_refused(listen: str, address: str) -> None:
+    text = f"{LOCAL}  listen: '{listen}'"
+    assert database(translate(text))
+    with pytest.raises(Refused, match=pattern("import_patroni.address_not_served")):
+        translate(text, address=address)
+
+
+@pytest.mark.parametrize("listen", ["0.0.0.0:5432", "*:5432", "0.0.0.0", "0.0.0.0,[::]:5432", "192.0.2.1, 192.0.2.9:1"])
+def test_address_on_which_the_server_listens_is_imported(listen: str) -> None:
+    assert "VirtualIP/shop-db-ip" in specs(translate(f"{LOCAL}  listen: '{listen}'", address="192.0.2.9/24"))
+
+
+def test_change_of_listen_that_patroni_has_not_loaded_does_not_count() -> None:
+    with pytest.raises(Refused, match=pattern("import_patroni.address_not_served")):
+        on_member(LOCAL + "  listen: 0.0.0.0:5432", listen="192.0.2.1", address="192.0.2.9/24")
+
+
+def test_outdated_name_of_the_data_directory_is_accepted_if_the_version_is_known() -> None:
+    text = LOCAL.replace("/srv/pg/data/", "/var/lib/pgsql/10/data")
+    assert database(translate(text + "  bin_dir: /usr/pgsql-15/bin")) == database(on_member(text))
+
+
+def test_superuser_must_be_named_like_the_owner_of_the_data() -> None:
+    text = LOCAL.replace("username: postgres", "username: dba")
+    assert has_message("\n".join(translate(text).notes), "import_patroni.other_superuser")
+    assert not has_message("\n".join(on_member(text, "dba").notes), "import_patroni.other_superuser")
+    with pytest.raises(Refused, match=pattern("import_patroni.other_superuser")):
+        on_member(text)
+
+
+def test_socket_in_the_data_directory_and_a_loopback_address_are_reported() -> None:
+    notes = "\n".join(translate(LOCAL + "  listen: 127.0.0.1:5432\n  parameters: {unix_socket_directories: .}").notes)
+    assert has_message(notes, "import_patroni.socket_in_data")
+    assert has_message(notes, "import_patroni.loopback_only")
+
+
+@pytest.mark.parametrize(
+    "dynamic", [LOCAL, LOCAL + "ttl: 30", "dcs: {synchronous_mode: true}", "Error: No cluster", '{"members": []}']
+)
+def test_other_file_in_place_of_the_dynamic_configuration_is_refused(dynamic: str) -> None:
+    with pytest.raises(Refused, match=pattern("import_patroni.not_dynamic")):
+        translate(dynamic=dynamic)
+
+
+def test_dynamic_configuration_may_have_a_stray_local_setting() -> None:
+    assert database(translate(dynamic="synchronous_mode: on\ntags: {nosync: off}"))["replication"] == "Synchronous"

@@ -1,4 +1,4 @@
-"""Test replicas whose data directory or WAL directory is not where the name of the cluster suggests."""
+"""Test replicas whose data, WAL or socket directory is not where the name of the cluster suggests."""
 
 from __future__ import annotations
 
@@ -39,7 +39,15 @@ def _separate_configuration(node: Node) -> Path:
     return directory
 
 
-@pytest.mark.parametrize("rearrange", [_link_data_directory, _link_wal_directory, _separate_configuration])
+def _use_relative_socket_directory(node: Node) -> Path:
+    with (node.data / "postgresql.conf").open("a") as file:
+        file.write("unix_socket_directories = '.'\n")
+    return node.data
+
+
+@pytest.mark.parametrize(
+    "rearrange", [_link_data_directory, _link_wal_directory, _separate_configuration, _use_relative_socket_directory]
+)
 async def test_directories_keep_their_places_through_clone_and_failover(rearrange: Callable[[Node], Path]) -> None:
     async with create_environment(2, plain=True) as env:
         for node in env.nodes:
@@ -57,4 +65,5 @@ async def test_directories_keep_their_places_through_clone_and_failover(rearrang
         await second.stop()
         await env.promote(first)
         assert await first.rows() == [1, 2]
+        assert not await first.replica.context.server.has_stale_endpoint()
         assert [(node.data / "pg_wal").resolve() for node in env.nodes] == places
