@@ -6,23 +6,24 @@ Each part of the state carries the revision of its last change, so that a browse
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, MutableSequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSequence
 from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import TypeVar
 
 from hasys.api.client.resumable_watch import event_position
 from hasys.api.schema.adoption_view import is_with_other_manager
-from hasys.api.schema.kinds import KINDS, Ref, ref_of, unwrap_resource
+from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
+from hasys.api.schema.redaction import hide_command
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
-from hasys.manager.group_name_redaction import Redactor
-from hasys.manager.history.search_index_tokenizer import PUBLIC_REASONS, visibility_scope
+from hasys.api.schema.visibility import Visibility
 from hasys.manager.last_failovers import LastFailovers
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
+from hasys.model.farm_names import farm_of
 from hasys.model.placement_records import NodeState
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
@@ -99,6 +100,7 @@ class ClusterState:
         self.supports_users = True
         """False if the cluster's version has no per-user permissions. Every user may then view everything."""
         self._last_event = (0, 0)
+        self._deleted_groups: set[str] = set()
         self._last_failovers = LastFailovers()
         self._changed_at: Mapping[str, int] = {}
         self.acknowledgements: dict[str, GroupAcknowledgement] = {}
@@ -177,6 +179,9 @@ class ClusterState:
                 continue
             ref = ref_of(change.object)
             if ref.kind == "Event":
+                hide_command(change.object.event)  # An older cluster sends it, and alerts would pass it on.
+                if change.object.event.reason == "GroupDeleted":
+                    self._deleted_groups.add(change.object.event.regarding.name)
                 events.append(change.object.event)
                 # a restarted watch repeats all events
                 if (position := event_position(change.object.event)) > self._last_event:
@@ -299,6 +304,26 @@ class ClusterState:
             )
         return self._rights_cache[key]
 
+    def visibility(self, can_see: Callable[[pb.GroupNews], bool], deleted_groups: Iterable[str] = ()) -> Visibility:
+        """Return the filter for a user who may see the groups that ``can_see`` selects.
+
+        The filter refers to no changing state, so another thread can use it.
+        """
+        if can_see(pb.GroupNews()):
+            return Visibility(lambda group: True)
+        views, stored = self.group_views(), dict(self._objects)
+        names = {*self._groups, *self._deleted_groups, *deleted_groups}
+        names.update(ref.name for ref in stored if ref.kind == "Group")
+        visible = {name for name in names if can_see(self.group(name) or pb.GroupNews(view=api.GroupView(name=name)))}
+
+        def list_members() -> Iterator[objects.Metadata]:
+            yield from (metadata(obj) for ref, obj in stored.items() if ref.group)
+            for view in views:
+                for members in (view.resources, view.monitors):
+                    yield from (objects.Metadata(name=member.name, group=view.name) for member in members)
+
+        return Visibility(lambda group: farm_of(group) in visible, lambda: names, list_members)
+
     def ceiling_of(self, manager: str) -> str:
         """Return the highest role that a user has through the named manager, or "" if that is not known."""
         obj = self._objects.get(Ref("Manager", "", manager))
@@ -326,18 +351,21 @@ class ClusterState:
         """
         if sent.revision == self.revision:
             return None
-        update = pb.ClusterNews()
+        update, visibility = pb.ClusterNews(), self.visibility(can_see)
         if sent.view != self._view[0] or sent.revision < 0:
-            update.view.CopyFrom(self._view[1])
+            update.view.CopyFrom(visibility.filtered(self._view[1]))
             sent.view = self._view[0]
         visible = {name: part for name, part in self._groups.items() if can_see(part[1])}
-        redactor = Redactor(self.groups() if len(visible) < len(self._groups) else (), can_see)
-        update.nodes.extend(map(redactor.redact_node, _unsent_parts(self._nodes, sent.nodes, update.gone_nodes)))
-        update.groups.extend(_unsent_parts(visible, sent.groups, update.gone_groups))
+        update.nodes.extend(map(visibility.filtered, _unsent_parts(self._nodes, sent.nodes, update.gone_nodes)))
+        groups = _unsent_parts(visible, sent.groups, update.gone_groups)
+        update.groups.extend(visibility.filtered(group, is_of_group=True) for group in groups)
+        for group in update.groups:
+            if group.acknowledged.word:  # One acknowledgement of a node's event covers several groups.
+                group.acknowledged.word = visibility.redact_group_text(group.acknowledged.word)
         unsent = [event for revision, event in self._events if revision > sent.event]
         for event in unsent if sent.event else unsent[-INITIAL_EVENTS:]:
-            if _is_event_visible(event, visible) or can_see(pb.GroupNews()):
-                update.events.append(redactor.redact_event(event))
+            if visibility.allows(event):
+                update.events.append(visibility.filtered(event))
         sent.event = sent.revision = self.revision
         return update
 
@@ -369,9 +397,3 @@ def _unsent_parts(
     changed = [(name, revision, part) for name, (revision, part) in parts.items() if sent.get(name) != revision]
     sent.update((name, revision) for name, revision, _ in changed)
     return [part for _, _, part in changed]
-
-
-def _is_event_visible(event: objects.Event, visible_groups: dict[str, tuple[int, pb.GroupNews]]) -> bool:
-    """Return whether a user who sees only ``visible_groups`` may see the event."""
-    group = visibility_scope(event)
-    return group in visible_groups if group else event.reason in PUBLIC_REASONS

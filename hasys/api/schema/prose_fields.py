@@ -32,7 +32,7 @@ def get_prose(message: Message, field: str) -> Any:
     The value is a string, a list or a dictionary, depending on the field.
     """
     codes = getattr(message, CODES_FIELD)
-    return _transform_texts(getattr(message, field), lambda text: restore_codes(text, codes))
+    return transform_texts(getattr(message, field), lambda text: restore_codes(text, codes))
 
 
 def set_prose(message: Message, /, **values: Any) -> None:
@@ -41,7 +41,7 @@ def set_prose(message: Message, /, **values: Any) -> None:
     The other such fields keep their codes.
     """
     current = {name: get_prose(message, name) for name in prose_fields(message.DESCRIPTOR) if name not in values}
-    values = {name: _transform_texts(value, str) for name, value in values.items()}  # A value may be the field itself.
+    values = {name: transform_texts(value, str) for name, value in values.items()}  # A value may be the field itself.
     for name, value in values.items():
         _assign(message, name, value)
     setattr(
@@ -73,7 +73,7 @@ def replace_prose(message: Message, function: Callable[[str], str]) -> None:
     for part in _walk_messages(message):
         names = [name for name in prose_fields(part.DESCRIPTOR) if getattr(part, name)]
         if names:
-            set_prose(part, **{name: _transform_texts(get_prose(part, name), function) for name in names})
+            set_prose(part, **{name: transform_texts(get_prose(part, name), function) for name in names})
         elif prose_fields(part.DESCRIPTOR):
             part.ClearField(CODES_FIELD)
 
@@ -107,7 +107,8 @@ def _walk_messages(message: Message) -> Iterator[Message]:
                     yield from _walk_messages(child)
 
 
-def _transform_texts(value: Any, function: Callable[[str], str]) -> Any:
+def transform_texts(value: Any, function: Callable[[str], str]) -> Any:
+    """Apply a function to each text in the value of a string, list or map field."""
     if isinstance(value, str):
         return function(value)
     if isinstance(value, Mapping):

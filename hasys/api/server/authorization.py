@@ -71,11 +71,10 @@ class Authorizer:
             response_filter = self._authorize(name, request, call.caller)
             call.caller = replace(call.caller, authorized=True)
             if response_filter.permissions.global_role >= Role.ADMINISTRATOR:
-                return response_filter.apply(await serve(request, call))
+                return await response_filter.apply(await serve(request, call))
             try:
-                return _truncate_to_request_limit(
-                    response_filter.apply(await serve(_without_limit(request), call)), request
-                )
+                response = await serve(_without_limit_and_search(request), call)
+                return _truncate_to_request_limit(await response_filter.apply(response, _search_text(request)), request)
             except HasysError as e:
                 raise response_filter.redact_error(e) from None
 
@@ -104,7 +103,7 @@ class Authorizer:
             raise Relist(
                 msg("authorization.changed_since_version", "permissions have changed since that version: list again")
             )
-        responses = stream(request, call)
+        responses = stream(_without_limit_and_search(request), call)
         next_response: asyncio.Future[Any] | None = None
         try:
             while True:
@@ -124,7 +123,7 @@ class Authorizer:
                 response, next_response = next_response.result(), None
                 if response is None:
                     return
-                response = response_filter.apply(response)
+                response = await response_filter.apply(response, _search_text(request))
                 if not is_watch or response.changes or response.missed_events:
                     yield response
         except HasysError as e:
@@ -186,7 +185,7 @@ class Authorizer:
             if permissions.can_elevate:
                 raise elevation_required(caller) from None
             raise
-        return ResponseFilter(caller, permissions, self._machine)
+        return ResponseFilter(caller, permissions, self._machine, self._accesses.deleted_groups)
 
     def _check_request(self, name: str, request: Message, caller: Caller, permissions: Permissions) -> None:
         for subject, groups in self._permission_subjects(name, request):
@@ -344,14 +343,24 @@ def _group_name(ref: Ref) -> str:
     return ref.name if ref.kind == "Group" else ref.group
 
 
-def _without_limit(request: Any) -> Any:
-    """Return the request without its limit, which must be applied after filtering."""
-    if not getattr(request, "limit", 0):
+def _search_text(request: Any) -> str:
+    return request.events.text if isinstance(request, api.ListRequest | api.WatchRequest) else ""
+
+
+def _without_limit_and_search(request: Any) -> Any:
+    """Return the request without the parts that must be applied after filtering.
+
+    A search of the unfiltered events would reveal a hidden text letter by letter.
+    """
+    if not getattr(request, "limit", 0) and not _search_text(request):
         return request
-    unlimited = type(request)()
-    unlimited.CopyFrom(request)
-    unlimited.ClearField("limit")
-    return unlimited
+    widened = type(request)()
+    widened.CopyFrom(request)
+    if getattr(request, "limit", 0):
+        widened.ClearField("limit")
+    if _search_text(request):
+        widened.events.ClearField("text")
+    return widened
 
 
 def _truncate_to_request_limit(response: Any, request: Any) -> Any:

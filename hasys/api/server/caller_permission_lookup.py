@@ -30,6 +30,8 @@ class AccessIndex:
         """The resource version of the last change that may have affected any permissions."""
         self.change_event = asyncio.Event()
         """An event that is set, and then replaced, at the next such change."""
+        self.deleted_groups: set[str] = set()
+        """The names of the deleted groups that retained events can mention."""
         self._reload()
         machine.subscribe(self._on_applied)
 
@@ -118,12 +120,16 @@ class AccessIndex:
         before, obj = self._inputs.pop(ref, None), self._machine.get(ref)
         if obj is not None:
             self._inputs[ref] = _permission_inputs(obj)
+        elif ref.kind == "Group":
+            self.deleted_groups.add(ref.name)
         return self._inputs.get(ref) != before
 
     def _reload(self) -> None:
         self._inputs = {
             ref_of(obj): _permission_inputs(obj) for kind in _PERMISSION_KINDS for obj in self._machine.list(kind)
         }
+        events = (obj.event for obj in self._machine.list("Event"))
+        self.deleted_groups = {event.regarding.name for event in events if event.reason == "GroupDeleted"}
         self.changed_at = self._machine.revision
 
 

@@ -104,7 +104,7 @@ class TasksService:
         except ElevationRequired:
             sees_all = True
         tasks = await self._in_thread(lambda: task_directory.read_all(self._root))
-        visible = (task for _, task in tasks if sees_all or task.actor == call.caller.actor)
+        visible = (task for _, task in tasks if sees_all or _is_own_request(task, call.caller))
         return api.ListTasksResponse(tasks=map(_without_input, visible))
 
     async def approve(self, request: api.ApproveTaskRequest, call: CallContext) -> api.Task:
@@ -171,7 +171,7 @@ class TasksService:
         def may_see(task: api.Task) -> bool:
             if task.actor != caller.actor and missing_elevation is not None:
                 raise missing_elevation
-            return is_administrator or task.actor == caller.actor
+            return is_administrator or missing_elevation is not None or _is_own_request(task, caller)
 
         return may_see
 
@@ -232,6 +232,14 @@ class TasksService:
         command = (*LAUNCHER_COMMAND, str(directory.path), str(self._client_settings), str(self._config_file))
         launcher = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
         threading.Thread(target=launcher.wait, daemon=True).start()  # This avoids a zombie process.
+
+
+def _is_own_request(task: api.Task, caller: Caller) -> bool:
+    """Return whether the caller submitted the task for approval.
+
+    A task that needed no approval is an administrator's command, which its author no longer sees after a demotion.
+    """
+    return task.actor == caller.actor and task.await_approval
 
 
 def _check_spec(spec: api.TaskSpec) -> None:

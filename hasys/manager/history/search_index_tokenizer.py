@@ -26,17 +26,6 @@ _CAMEL_CASE_BOUNDARY = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 _RESTRICTED_REASONS = ("NodeRebooting", "NodeNotRebooted", "ObjectChanged")
 """Reasons of events about nodes and the cluster that the index marks as restricted. Stored events keep that mark."""
-PUBLIC_REASONS = (
-    "NodeReady", "NodeNotReady", "NodeLost", "NodeStopped", "NodeDrained", "NodeUndrained", "InterfaceLost",
-    "InterfaceBack", "NetworkLost", "NetworkBack", "PacketsLost", "PacketsPass", "FenceStarted", "FenceConfirmed",
-    "FenceFailed", "FenceCleared", "NodeFenced", "ClusterCreated", "SiteMoved", "LevelRaised", "MembersChanged",
-    "CertificateEnds", "CertificateRenewed",
-)  # fmt: skip
-"""The reasons of the events about a node or the cluster that every user of the cluster sees.
-
-All other such events can mention groups, for example in the result of a drain, and are shown only to users who see all
-groups.
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +35,11 @@ class SearchTerm:
     text: str
     is_prefix: bool = False
     """Whether longer terms that start with this text match too."""
+
+    @property
+    def is_word(self) -> bool:
+        """Whether the term stands for a word of the text, and not for the value of a field."""
+        return not self.text.startswith("_")
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hasys.api.schema.errors import Denied
+from hasys.api.schema.redaction import hide_command
 from hasys.api.schema.user_roles import Role
+from hasys.api.schema.visibility import Visibility
 from hasys.manager.acknowledgements import AcknowledgementStore
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
@@ -81,9 +83,11 @@ class Acknowledgements:
 
         Raises ``Denied`` or ``NotFound``.
         """
-        group = request.group
+        group, visibility = request.group, Visibility(cluster.rights(requester.current_user).can_view)
         if request.event:
             stored = await self._events.find_by_name(cluster.id, request.event)
+            if stored is not None and not visibility.allows(stored.event):
+                stored = None  # A refusal would name the event's group.
             group = event_group(stored.event) if stored is not None else ""
         else:
             severe = tuple(
@@ -109,8 +113,9 @@ class Acknowledgements:
                     user=requester.name,
                 )
             )
-        if stored is None:
+        if stored is None or not visibility.allows(stored.event):
             raise NotFound(msg("acknowledgement.event_not_found", "the event to acknowledge was not found"))
+        hide_command(stored.event)  # The audit log quotes the event.
         return stored
 
 

@@ -4,22 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Mapping
 from datetime import datetime, tzinfo
 from functools import partial
 
 from hasys.api.schema.errors import Invalid
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
-from hasys.manager.group_name_redaction import Redactor
-from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
+from hasys.manager.history.event_store import ALL_TIME, EventStore, TimeSpan
 from hasys.manager.history.export import MEDIA_TYPES, export_events
-from hasys.manager.history.group_history import GroupHistory, group_terms, map_events_to_moves, reason_terms
+from hasys.manager.history.group_history import GroupHistory, group_terms, map_events_to_moves
 from hasys.manager.history.protobuf_conversion import availability_to_proto, move_to_proto, timestamp_from_micros
 from hasys.manager.history.retention_period_setting import RetentionPolicy
-from hasys.manager.history.search_index_tokenizer import PUBLIC_REASONS, SearchQuery, SearchTerm, field_term
+from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, field_term
 from hasys.manager.history.search_query_parser import parse_query
+from hasys.manager.history.visible_events import VisibleEvents
 from hasys.manager.live_updates import GroupFilter
 from hasys.manager.notifications.recommended_actions import advice_for
 from hasys.manager.notifications.rules import check_time_zone, get_time_zone
@@ -70,10 +69,11 @@ class Past:
     # ------------------------------------------------------------ events
     async def events(self, request: pb.EventsRequest, requester: Requester) -> pb.EventsResponse:
         """Return one page of matching events, newest first, and on request their histogram."""
-        search, span = self._build_search(request, requester)
+        search, span = self._build_search(request)
+        visible = await self._visible_events(requester)
         limit = min(request.limit or DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE)
         page = TimeSpan(span.begin, min(span.end, _parse_cursor(request.after)))
-        results = self._redact(await self._events.find(search, page, limit + 1), requester)
+        results = await visible.find(search, page, limit + 1)
         response = pb.EventsResponse(after=str(results[limit - 1].id) if len(results) > limit else "")
         move_names = map_events_to_moves(results[:limit])
         for stored in results[:limit]:
@@ -83,15 +83,17 @@ class Past:
                 move=move_names.get(stored.id, ""),
                 advice=advice, codes=encode_codes(advice), acknowledged=self._get_acknowledgement(stored.id),
             )  # fmt: skip
+            if (entry := response.events[-1]).acknowledged.word and stored.cluster in visible.filters:
+                entry.acknowledged.word = visible.filters[stored.cluster].redact_group_text(entry.acknowledged.word)
         if request.counts:
-            response.bars.extend(await self._histogram(search, span))
+            response.bars.extend(await self._histogram(visible, search, span))
         return response
 
-    async def _histogram(self, search: SearchQuery, span: TimeSpan) -> list[pb.Bar]:
+    async def _histogram(self, visible: VisibleEvents, search: SearchQuery, span: TimeSpan) -> list[pb.Bar]:
         end = min(span.end, round(self._accounts.now() * 1e6) + _MICROS_PER_SECOND)
         begin = span.begin
         if not begin:
-            oldest = await self._events.find(search, span, 1, oldest_first=True)
+            oldest = await visible.find(search, span, 1, oldest_first=True)
             begin = oldest[0].id if oldest else end
         width = next(
             (candidate for candidate in _BAR_WIDTHS if candidate * MAX_BARS >= end - begin),
@@ -99,7 +101,7 @@ class Past:
         )
         if not span.begin:
             begin -= begin % width
-        counts = await self._events.histogram(search, TimeSpan(begin, end), width)
+        counts = await visible.histogram(search, TimeSpan(begin, end), width)
         return [
             pb.Bar(
                 begin=timestamp_from_micros(start), end=timestamp_from_micros(min(start + width, end)),
@@ -116,8 +118,8 @@ class Past:
                 (), msg("event_history.format_invalid", "format: must be one of {names}", names=", ".join(MEDIA_TYPES))
             )
         time_zone = _parse_time_zone(request.time_zone)
-        search, span = self._build_search(request.search, requester)
-        results = self._redact(await self._events.find(search, span, MAX_EXPORTED_EVENTS), requester)
+        search, span = self._build_search(request.search)
+        results = await (await self._visible_events(requester)).find(search, span, MAX_EXPORTED_EVENTS)
         data = await asyncio.to_thread(
             export_events, request.format, results, self._cluster_name, time_zone, request.language
         )
@@ -127,7 +129,8 @@ class Past:
     # ------------------------------------------------------------ moves and availability
     async def moves(self, request: pb.MovesRequest, requester: Requester) -> pb.MovesResponse:
         """Return one page of moves, newest first."""
-        required = self._required_visibility_terms(requester)
+        visible = await self._visible_events(requester)
+        required = list(visible.required)
         if request.cluster and request.group:
             required.append(group_terms(request.cluster, request.group))
         elif request.cluster or request.group:
@@ -137,13 +140,14 @@ class Past:
             SearchQuery(tuple(required)), TimeSpan(0, _parse_cursor(request.after)), MOVES_PAGE_SIZE + 1
         )
         after = str(records[MOVES_PAGE_SIZE - 1].id) if len(records) > MOVES_PAGE_SIZE else ""
-        return pb.MovesResponse(moves=map(move_to_proto, records[:MOVES_PAGE_SIZE]), after=after)
+        moves = (visible.filtered(record.cluster, move_to_proto(record)) for record in records[:MOVES_PAGE_SIZE])
+        return pb.MovesResponse(moves=moves, after=after)
 
     async def availability(self, request: pb.AvailabilityRequest, requester: Requester) -> pb.AvailabilityResponse:
         """Return the availability of each visible group in one calendar month."""
         month = _parse_month(request.month, _parse_time_zone(request.time_zone))
         now = round(self._accounts.now() * 1e6)
-        can_see = self._filter_for(requester)
+        can_see, visible = self._filter_for(requester), await self._visible_events(requester)
         clusters = [item for item in self._clusters if request.cluster in ("", item.id)]
         coverage = await self._events.stored_time_ranges([item.id for item in clusters])
         response = pb.AvailabilityResponse(month=request.month)
@@ -161,7 +165,10 @@ class Past:
             epochs = {name: update.view.epoch for name, update in existing.items()}
             include = partial(_can_see_group, can_see, cluster, existing)
             records = await self._history.availability(cluster.id, span, serving, epochs, include)
-            response.groups.extend(availability_to_proto(cluster.id, name, item) for name, item in records.items())
+            response.groups.extend(
+                visible.filtered(cluster.id, availability_to_proto(cluster.id, name, item))
+                for name, item in records.items()
+            )
         if spans:
             getattr(response, "from").CopyFrom(timestamp_from_micros(min(span.begin for span in spans)))
             response.until.CopyFrom(timestamp_from_micros(max(span.end for span in spans)))
@@ -185,48 +192,18 @@ class Past:
         return await self.kept(pb.KeptRequest(), requester)
 
     # ------------------------------------------------------------ authorization
-    def _build_search(self, request: pb.EventsRequest, requester: Requester) -> tuple[SearchQuery, TimeSpan]:
-        """Return the search and the span of a request, restricted to the events that the requester may see."""
+    def _build_search(self, request: pb.EventsRequest) -> tuple[SearchQuery, TimeSpan]:
+        """Return the search and the span of a request."""
         query = parse_query(
             request.text, lambda name: [cluster.id for cluster in self._clusters if name in (cluster.id, cluster.name)]
         )
         begin = getattr(request, "from").ToMicroseconds() if request.HasField("from") else 0
         end = request.until.ToMicroseconds() if request.HasField("until") else ALL_TIME.end
-        return SearchQuery((*query.required, *self._required_visibility_terms(requester)), query.excluded), TimeSpan(
-            max(0, begin), end
-        )
+        return query, TimeSpan(max(0, begin), end)
 
-    def _required_visibility_terms(self, requester: Requester) -> list[tuple[SearchTerm, ...]]:
-        """Return the required terms that restrict a search to visible events.
-
-        A user who sees every group needs none.
-        """
+    async def _visible_events(self, requester: Requester) -> VisibleEvents:
         can_see = self._filter_for(requester)
-        by_cluster = {cluster.id: self._cluster_visibility(cluster, can_see) for cluster in self._clusters}
-        if all(sees_all for sees_all, _ in by_cluster.values()):
-            return []
-        visible = tuple(term for _, terms in by_cluster.values() for term in terms)
-        about_no_group = {term for cluster in by_cluster for term in group_terms(cluster, "")}
-        of_groups = tuple(term for term in visible if term not in about_no_group)
-        # the empty scope matches no event
-        return [visible or (SearchTerm(field_term("seen", "")),), (*of_groups, *reason_terms(PUBLIC_REASONS))]
-
-    def _redact(self, results: Sequence[StoredEvent], requester: Requester) -> list[StoredEvent]:
-        can_see = self._filter_for(requester)
-        redactors = {item.id: Redactor(item.state.groups(), partial(can_see, item)) for item in self._clusters}
-        return [
-            replace(item, event=redactors[item.cluster].redact_event(item.event)) if item.cluster in redactors else item
-            for item in results
-        ]
-
-    def _cluster_visibility(self, cluster: WatchedCluster, can_see: GroupFilter) -> tuple[bool, list[SearchTerm]]:
-        """Return whether the user sees the whole cluster, and the terms that match the events that the user may see."""
-        groups = cluster.state.groups()
-        visible = [update.view.name for update in groups if can_see(cluster, update)]
-        # the empty group stands for deleted groups
-        if len(visible) == len(groups) and can_see(cluster, pb.GroupNews()):
-            return True, [SearchTerm(field_term("cluster", cluster.id))]
-        return False, [term for name in ("", *visible) if visible for term in group_terms(cluster.id, name)]
+        return await VisibleEvents.load(self._events, self._clusters, requester.current_user, can_see)
 
     def _cluster_name(self, cluster_id: str) -> str:
         return next((cluster.name for cluster in self._clusters if cluster.id == cluster_id), cluster_id)

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 
 from hasys.api.schema.errors import Invalid
+from hasys.api.schema.prose_fields import replace_prose
 from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.history import node_metrics
@@ -20,6 +21,7 @@ from hasys.manager.history.protobuf_conversion import (
     timestamp_from_micros,
 )
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, field_term
+from hasys.manager.history.visible_events import VisibleEvents
 from hasys.manager.live_updates import GroupFilter
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.rpc_dispatch import Requester
@@ -48,6 +50,7 @@ class Figures:
         outages: OutageLog | None = None,
     ) -> None:
         self._metrics = metrics
+        self._events = events
         self._history = GroupHistory(events, outages)
         self._clusters = clusters
         self._clock = clock
@@ -99,7 +102,7 @@ class Figures:
                 cluster, request.node, span, self._filter_for(requester)
             )
         series = await self._metrics.series(cluster.id, nodes, begin, end)
-        return pb.CourseResponse(
+        response = pb.CourseResponse(
             step=duration_from_micros(series.step * _MICROS_PER_SECOND), moves=map(move_to_proto, moves),
             interruptions=map(interruption_to_proto, interruptions),
             nodes=[
@@ -111,6 +114,11 @@ class Figures:
             ],
             **{"from": timestamp_from_micros(series.begin * _MICROS_PER_SECOND)},
         )  # fmt: skip
+        visible = await VisibleEvents.load(self._events, [cluster], requester.current_user, self._filter_for(requester))
+        if not request.group and cluster.id in visible.filters:
+            for interruption in response.interruptions:
+                replace_prose(interruption, visible.filters[cluster.id].redact_shared_text)
+        return visible.filtered(cluster.id, response)
 
     async def _group_history(
         self, cluster: WatchedCluster, group: str, span: TimeSpan, can_see: GroupFilter

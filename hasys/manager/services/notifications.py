@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import TypeVar
 
 from hasys.api.schema.errors import Denied
@@ -29,6 +30,7 @@ from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Conflict, NotFound, Refused
 from hasys.model.event_catalog import Severity
 
+_ENTRY_NOT_FOUND = msg("notification.entry_not_found", "this entry no longer exists; reload the page")
 _Entry = TypeVar("_Entry")
 _PAGE_SIZE = 200
 """The maximum number of deliveries in one response."""
@@ -213,20 +215,32 @@ class Notifications:
             requester.current_user.administrator,
         )
         entries = sorted(self._store.silences.values(), key=lambda entry: entry.until.ToNanoseconds())
-        visible = [
-            entry
-            for entry in entries
-            if is_administrator or not entry.group or self._is_silence_visible(entry, can_see)
-        ]
+        visible = (
+            entries
+            if is_administrator
+            else [shown for entry in entries if (shown := self._filter_silence(entry, can_see))]
+        )
         return pb.SilencesResponse(silences=[entry for entry in visible if not is_silence_expired(entry, now)])
 
-    def _is_silence_visible(self, entry: pb.SilenceEntry, can_see: GroupFilter) -> bool:
-        candidates = [
-            (cluster, cluster.state.group(entry.group))
-            for cluster in self._clusters
-            if entry.cluster in ("", cluster.id)
-        ]
-        return any(update is not None and can_see(cluster, update) for cluster, update in candidates)
+    def _filter_silence(self, entry: pb.SilenceEntry, can_see: GroupFilter) -> pb.SilenceEntry | None:
+        """Return the silence without hidden names, or None if it covers nothing that the user may see."""
+        shown, is_visible = pb.SilenceEntry(), not entry.cluster and not entry.group
+        shown.CopyFrom(entry)
+        for cluster in self._clusters:
+            if entry.cluster in ("", cluster.id):
+                visibility = cluster.state.visibility(partial(can_see, cluster))
+                covered = [entry.group] if entry.group else ["", *visibility.list_groups()]
+                is_visible |= any(map(visibility.can_view, covered))
+                redact = visibility.redact_group_text if entry.group else visibility.redact_shared_text
+                shown.reason = redact(shown.reason)
+        return shown if is_visible else None
+
+    def _find_silence(self, key: str, requester: Requester) -> pb.SilenceEntry:
+        """Return a silence. Raises ``NotFound`` also for a hidden one, because a refusal would name its group."""
+        entry = _get_entry(self._store.silences, key)
+        if requester.current_user.administrator or self._filter_silence(entry, self._filter_for(requester)):
+            return entry
+        raise NotFound(_ENTRY_NOT_FOUND)
 
     async def silence(self, request: pb.SilenceEntry, requester: Requester) -> pb.SilencesResponse:
         """Add or change a silence."""
@@ -244,7 +258,7 @@ class Notifications:
         entry = pb.SilenceEntry()
         entry.CopyFrom(request)
         if entry.id:
-            await self._authorize_silence(_get_entry(self._store.silences, entry.id), requester)
+            await self._authorize_silence(self._find_silence(entry.id, requester), requester)
         _check_entry_count_limit(self._store.silences, is_new=not entry.id)
         entry.id, entry.person = entry.id or new_id(self._dispatcher.clock()), requester.name
         self._store.put_silence(entry)
@@ -257,7 +271,7 @@ class Notifications:
         return await self.silences(pb.SilencesRequest(), requester)
 
     async def end_silence(self, request: pb.EndSilenceRequest, requester: Requester) -> pb.SilencesResponse:
-        entry = _get_entry(self._store.silences, request.id)
+        entry = self._find_silence(request.id, requester)
         await self._authorize_silence(entry, requester)
         self._store.delete_silence(entry.id)
         await self._store.flush()
@@ -327,5 +341,5 @@ def _check_entry_count_limit(entries: Mapping[str, object], *, is_new: bool) -> 
 def _get_entry(entries: Mapping[str, _Entry], key: str) -> _Entry:
     """Return the entry with this ID. Raises ``NotFound``."""
     if key not in entries:
-        raise NotFound(msg("notification.entry_not_found", "this entry no longer exists; reload the page"))
+        raise NotFound(_ENTRY_NOT_FOUND)
     return entries[key]

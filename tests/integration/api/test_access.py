@@ -538,7 +538,8 @@ async def test_scheduled_operation_is_authorized_again_when_it_starts(
     spec.at.GetCurrentTime()
     spec.at.seconds += 3600
     spec.author.person = "another user"
-    scheduled = await office.on_behalf("kim").create_operation(spec)
+    created = await office.on_behalf("kim").create_operation(spec)
+    scheduled = (await admin.get("Operation", created.metadata.name)).operation
     server = two_groups.members["n1"].server
     assert server.operation_denial_reason(scheduled) == ""
     await admin.apply(later_access) if later_access else None

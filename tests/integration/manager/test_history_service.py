@@ -15,6 +15,7 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.errors import Invalid
+from hasys.api.schema.user_roles import Permissions, Role
 from hasys.manager.auth.accounts import AccountStore, User
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.cluster_state import ClusterState
@@ -32,7 +33,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 from tests.proofs import proves
 from tests.support.manager.event_builders import T0, event
-from tests.support.messages import pattern
+from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -56,6 +57,7 @@ def history_service(database: Database, can_view: Callable[[pb.GroupNews], bool]
     views = [api.GroupView(name="web", phase="Running"), api.GroupView(name="db", phase="Failed")]
     state.apply_status(api.StatusResponse(cluster=api.ClusterView(name="Seoul"), groups=views))
     cluster = SimpleNamespace(id="a", name="Seoul", state=state, error="", outages=OutageTracker(0.0, 0.0))
+    cluster.rights = lambda user: Permissions(Role.VIEWER)
     accounts = AccountStore(database, lambda: NOW, lambda: NOW)
     return Past(
         EventStore(database), RetentionPolicy(database), cast("ClusterRegistry", [cluster]), accounts,
@@ -125,7 +127,10 @@ async def test_node_events_do_not_reveal_hidden_group_names(database: Database) 
     await EventStore(database).add("a", events)
     service = history_service(database, lambda group: group.view.name == "web")
     response = await service.events(pb.EventsRequest(), REQUESTER)
-    assert [item.event.message for item in response.events] == ["web: web runs on n2", "n1: patching (hidden)"]
+    assert [item.event.message for item in response.events] == [
+        "web: web runs on n2",
+        english("event.NodeDrained", node="n1", cause="(hidden)"),
+    ]
     assert b"db" not in (await service.export(pb.ExportRequest(format="csv"), REQUESTER)).data
     assert event_numbers(await history_service(database).events(pb.EventsRequest(text="db"), REQUESTER)) == "2 1"
 

@@ -16,10 +16,10 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 from hasys.api.schema.errors import Fault, Invalid
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.api.schema.visibility import Visibility
 from hasys.manager import translation
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_registry import ClusterRegistry
-from hasys.manager.group_name_redaction import Redactor
 from hasys.manager.history.export import export_events
 from hasys.manager.notifications.channels.webhook import build_payload
 from hasys.manager.notifications.message_format import MessageFormatter
@@ -130,16 +130,16 @@ async def test_live_stream_uses_the_requested_language(routes: Routes, query: by
 
 
 def test_redacted_text_loses_its_codes_and_other_text_keeps_them() -> None:
-    def hiding(name: str) -> Redactor:
-        return Redactor([pb.GroupNews(view=api.GroupView(name=name))], lambda _: False)
+    def hiding(name: str) -> Visibility:
+        return Visibility(lambda group: False, lambda: [name])
 
     node = api.NodeView(message=STOPPED, codes=encode_codes(STOPPED))
     set_prose(node.guard, message=STOPPED)
-    redacted_event, redacted_node = hiding("web").redact_event(make_event()), hiding("web").redact_node(node)
+    redacted_event, redacted_node = hiding("web").filtered(make_event()), hiding("web").filtered(node)
     assert (redacted_event.codes, redacted_node.codes, redacted_node.guard.codes) == ("", "", "")
     assert "web" not in translate_response(redacted_event, "ko").message
-    assert translate_response(hiding("db").redact_event(make_event()), "ko").message == KOREAN
-    assert translate_response(hiding("db").redact_node(node), "ko").guard.message == KOREAN
+    assert translate_response(hiding("db").filtered(make_event()), "ko").message == KOREAN
+    assert translate_response(hiding("db").filtered(node), "ko").guard.message == KOREAN
 
 
 def test_export_translates_events_by_their_codes() -> None:
