@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
@@ -25,6 +26,7 @@ from hasys.resources.postgresql.local_instance_discovery import read_setting_que
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.restore import archive_reader, backup_selection, local_wal
 from hasys.resources.postgresql.restore.archive_reader import ArchiveListing
+from hasys.resources.postgresql.restore.commit_search import CommitSearch
 from hasys.resources.postgresql.restore.recovery_server import (
     RecoveryServer,
     ReplayState,
@@ -149,6 +151,8 @@ class Recovery:
         if not is_continuation and (self._restored != plan.backup or reached):
             await self._restore_files(plan.backup)
         state = await self._replay(plan, inventory)
+        if state.half_dropped and (target.time or target.lsn):
+            raise _half_dropped_error(target, state.half_dropped)
         is_complete = self._check_end(plan, state, inventory.segment_size, current)
         timeline = await self._threads.run(
             truncate_wal, self._staged, state.position, plan.timeline, forks, inventory.segment_size
@@ -275,14 +279,27 @@ class Recovery:
         data = (await self._read_control_fields(backup))[0]
         files = [self._area.work / (names[0][:8] + name[8:]) for name in names]  # pg_waldump reads one timeline.
         for name, file in zip(names, files, strict=True):
-            if name in self._local_files:
-                await self._threads.run(shutil.copyfile, self._area.wal / name, file)
-            else:
-                await self._tool.run("archive-get", f"--pg1-path={data}", "--no-archive-async", name, str(file))
+            await self._fetch_segment(data, name, file)
         began = await self._threads.run(archive_reader.read_first_time, self._live, files, start) if files else None
         for file in files:
             await self._threads.run(file.unlink)
         return began
+
+    async def _fetch_segment(self, data: Path, name: str, file: Path) -> None:
+        if name in self._local_files:
+            await self._threads.run(shutil.copyfile, self._area.wal / name, file)
+            await self._threads.run(shutil.chown, file, self._live.user)
+        else:
+            await self._tool.run("archive-get", f"--pg1-path={data}", "--no-archive-async", name, str(file))
+
+    async def _resolve_time(self, plan: _Plan, segment_size: int) -> RecoveryTarget:
+        """Return the plan's target, with a WAL position in place of a time if that position can be found."""
+        if not plan.target.time:
+            return plan.target
+        fetch = partial(self._fetch_segment, self._staged.data)
+        search = CommitSearch(self._staged, plan.backup, segment_size, self._area.work / "search", fetch)
+        end = await search.find_end(datetime.fromisoformat(plan.target.time), plan.chain.segments)
+        return plan.target if end is None else RecoveryTarget(lsn=control_data.format_lsn(end))
 
     # ------------------------------------------------------------ execution
     async def _restore_files(self, backup: Backup) -> None:
@@ -348,7 +365,8 @@ class Recovery:
                 self._live.config.parent, start_setting_query(self._live, "shared_preload_libraries")
             )
         )
-        settings = {**target_settings(plan.target, plan.timeline), "shared_preload_libraries": libraries}
+        target = await self._resolve_time(plan, inventory.segment_size)
+        settings = {**target_settings(target, plan.timeline), "shared_preload_libraries": libraries}
         return await self._server.replay(
             self._tool, files, settings, lambda state: self._on_progress(plan.backup.label, state)
         )
@@ -436,5 +454,17 @@ def _gap_error(plan: _Plan, segment_size: int) -> Refused:
             name=plan.chain.missing,
             label=plan.backup.label,
             lsn=control_data.format_lsn(segment_start(plan.chain.missing, segment_size)),
+        )
+    )
+
+
+def _half_dropped_error(target: RecoveryTarget, names: str) -> Refused:
+    return Refused(
+        msg(
+            "postgresql_restore.half_dropped",
+            "a recovery to {target} ends while {names} is being dropped, which leaves it unusable; choose a target "
+            "before the DROP statement began, and install pg_waldump if this node lacks it",
+            target=target.describe(),
+            names=names,
         )
     )

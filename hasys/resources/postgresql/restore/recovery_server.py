@@ -61,6 +61,21 @@ select (pg_last_wal_replay_lsn() - '0/0')::bigint as position, pg_is_wal_replay_
   exists (select from pg_stat_activity
           where backend_type = 'startup' and wait_event = 'RecoveryRetrieveRetryInterval') as is_idle
 """
+_HALF_DROPPED_QUERY = """
+select coalesce(string_agg(encode(convert_to(name, 'SQL_ASCII'), 'hex'), '2c20'), '') from (
+  select datname::text as name, xmax::text::bigint as xid from pg_database
+  where datconnlimit = -2 or (dattablespace = 1663 and pg_stat_file('base/' || oid, true) is null)
+  union all
+  select spcname, xmax::text::bigint from pg_tablespace
+  where oid >= 16384 and pg_stat_file('pg_tblspc/' || oid, true) is null
+) as unusable, txid_snapshot_xmax(txid_current_snapshot()) as newest
+where case when xid <> 0 then
+  txid_status(newest + ((xid - newest + 2147483648) & 4294967295) - 2147483648) = 'in progress' end
+"""
+"""A query for the databases and tablespaces that an unfinished transaction has already destroyed.
+
+The names are in hexadecimal, because they may have any encoding. The arithmetic adds the epoch to a transaction ID.
+"""
 _BIND_SCRIPT = 'while [ "$1" != -- ]; do mount -n --bind "$1" "$2" || exit; shift 2; done; shift; exec "$@"'
 _FETCH_SCRIPT = """\
 grep -qxF -e "$1" {work}/files || exit 1
@@ -79,6 +94,8 @@ class ReplayState:
     position: int
     last_commit: datetime | None
     is_at_target: bool
+    half_dropped: str = ""
+    """At the end of the replay, the names of the databases and tablespaces whose ``DROP`` has begun but not ended."""
 
 
 class RecoveryServer(PostgresServer):
@@ -141,6 +158,7 @@ class RecoveryServer(PostgresServer):
                 on_progress(state)
                 await anyio.sleep(POLL_SECONDS)
             row = await self._query_status()  # The first query may have read the position before the replay ended.
+            names = await self.session.query_value(_HALF_DROPPED_QUERY, timeout=QUERY_TIMEOUT_SECONDS)
         except QueryFailed as e:
             with anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
                 raise StartFailed((await self.wait_for_exit()).cause) from None
@@ -150,7 +168,8 @@ class RecoveryServer(PostgresServer):
         self._process.signal(signal.SIGINT)
         if (result := await self.wait_for_exit()).code:
             raise StartFailed(result.cause)
-        return ReplayState(row["position"], row["last_commit"], state.is_at_target)
+        half_dropped = bytes.fromhex(names).decode("utf-8", "replace")
+        return ReplayState(row["position"], row["last_commit"], state.is_at_target, half_dropped)
 
     async def _query_status(self) -> Any:
         """Query the replay as any superuser that exists at this point of the WAL."""

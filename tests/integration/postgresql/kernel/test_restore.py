@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -144,6 +145,47 @@ async def test_a_time_after_the_last_commit_a_name_and_an_lsn_need_no_archiving_
         assert await restore(primary, idle) == [0, 1, 2, 3]
         assert await restore(primary, RecoveryTarget(name="배포 전")) == [0, 1, 2]
         assert await restore(primary, RecoveryTarget(lsn=lsn)) == [0, 1]
+
+
+async def test_a_time_excludes_the_later_changes_that_no_rollback_undoes() -> None:
+    async with database_with_backup() as (env, _):
+        await write_segments(env.primary, range(1, 4))
+        await fail_over(env)
+        primary = env.primary
+        await write_segments(primary, range(4, 12))  # The search needs more than one batch.
+        await primary.query("create sequence numbers start 1000")
+        await primary.query("create database shop")
+        async with primary.connect("shop") as client:
+            await client.execute("create table orders as select 7 as n")
+        target = await insert(env, 12)
+        async with primary.connect() as client:
+            await client.execute("begin; select setval('numbers', 1)")
+            await primary.query("drop database shop", timeout=60)
+            await client.execute("commit")
+        segment = primary.data / "pg_wal" / await primary.query_value("select pg_walfile_name(pg_current_wal_lsn())")
+        dump = (await anyio.run_process([env.bin_dir / "pg_waldump", segment], check=False)).stdout.decode()
+        (commit,) = re.findall(r"desc: DROP .*?lsn: (\S+), prev \S+ desc: COMMIT", dump, re.DOTALL)
+        await assert_refused(primary, RecoveryTarget(lsn=commit), "postgresql_restore.half_dropped")
+
+        assert await restore(primary, target) == list(range(13))
+        assert await primary.query_value("select nextval('numbers')") == 1000
+        async with primary.connect("shop") as client:
+            assert await client.fetchval("select n from orders") == 7
+
+
+async def test_a_backup_that_no_commit_follows_is_restored_despite_an_older_invalid_database() -> None:
+    async with database_with_backup() as (env, _):
+        primary = env.primary
+        await primary.query("create database shop")
+        await primary.query("create database leftover")
+        await primary.query("update pg_database set datconnlimit = -2 where datname = 'leftover'")
+        await request_backup(primary.replica.context, "diff")
+        await wait_past_backup(env)
+        target = RecoveryTarget(time=datetime.now(UTC).isoformat())
+        await primary.query("drop database shop", timeout=60)
+        assert await restore(primary, target) == [0]
+        async with primary.connect("shop") as client:
+            assert await client.fetchval("select current_database()") == "shop"
 
 
 async def test_latest_includes_the_commits_made_during_the_recovery() -> None:
