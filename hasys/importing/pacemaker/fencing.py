@@ -13,7 +13,7 @@ from hasys.importing.pacemaker.model import Configuration, Node, Resource
 from hasys.importing.pacemaker.reader import matches_pattern, no_equivalent
 from hasys.importing.pacemaker.report import PacemakerImport, Severity, Target, Unsupported
 from hasys.importing.pacemaker.resources import check_spec, is_secret, parameters_of
-from hasys.importing.pacemaker.values import format_seconds, parse_score, parse_seconds
+from hasys.importing.pacemaker.values import format_seconds, parse_boolean, parse_score, parse_seconds
 from hasys.importing.result import to_dns_label
 from hasys.model.coded_messages import msg
 
@@ -34,7 +34,7 @@ class _Device:
     primitive: Resource
     agent: str
     targets: dict[str, str]
-    """The outlet of each node that the device can fence, by the lowercase name of the node. Empty means any node."""
+    """The outlet of each node that the device can fence, by the lowercase name of the node."""
     options: dict[str, str]
     secrets: dict[str, str] = field(repr=False)
     outlet_option: str
@@ -67,13 +67,15 @@ def write_fencing(config: Configuration, locations: LocationEvaluator, result: P
         except Unsupported as error:
             severity = Severity.HARMLESS if error.severity is Severity.STOPPED else Severity.FENCING
             result.omit(primitive.line, primitive.id, error.reason, severity)
+    _remove_unsafe_devices(config, devices, result)
     unfenced = [
         result.nodes[node.name]
         for node in config.nodes
         if not _write_node(config, node, _levels(config, node, devices, result), action, timeout, result)
     ]
+    reported = {item.subject for item in result.losses}
     for device in devices.values():
-        if device.primitive.id not in result.resources:
+        if device.primitive.id not in {*result.resources, *reported}:
             reason = msg("pacemaker_import.device_unused", "fences none of the nodes")
             result.omit(device.primitive.line, device.primitive.id, reason)
     if unfenced:
@@ -111,26 +113,18 @@ def _read_device(
                 agent=agent,
             )
         )
-    targets = {name.lower(): name for name in re.split(r"[\s,;]+", hosts) if name}
-    for name, outlet in re.findall(r"([^\s;:=]+)[:=]((?:\\.|[^\s;])+)", options.pop("pcmk_host_map", "")[:8192]):
-        targets[name.lower()] = outlet.replace("\\", "")
-    default = "" if _ONE_MACHINE.fullmatch(agent) else "port" if agent in ("fence_xvm", "fence_virt") else "plug"
-    outlet_option = options.pop("pcmk_host_argument", default)
-    if outlet_option == "none" or {"port", "plug", "domain", "uuid", outlet_option} & options.keys():
-        outlet_option = ""
-    if not targets and not outlet_option:
-        # Such a device reaches one machine, so running it for any other node would power off the wrong one.
-        outlet = options.get("plug") or options.get("port") or options.get("domain", "")
-        if outlet.lower() not in (node.name.lower() for node in config.nodes):
+    outlet_option = _take_outlet_option(agent, options)
+    targets = _take_targets(config, hosts, options, has_outlets=bool(outlet_option))
+    for name in ("action", "pcmk_reboot_action", "pcmk_off_action"):
+        if options.get(name, "") not in ("", "off", "reboot"):
             raise Unsupported(
-                msg("pacemaker_import.no_fence_target", "does not say which node it fences; set pcmk_host_list")
+                msg("pacemaker_import.fence_action", "{name} must be off or reboot, the actions of hasys", name=name)
             )
-        targets = {outlet.lower(): outlet}
     is_off = "off" in (options.pop("pcmk_reboot_action", ""), options.pop("action", ""))
     timeouts = [parse_seconds(options.pop(name, "")) for name in ("pcmk_reboot_timeout", "pcmk_off_timeout")]
     for name in [name for name in options if name.startswith("pcmk_") or name in ("priority", "stonith-timeout")]:
         del options[name]
-        severity = Severity.HARMLESS if re.search("host_check|monitor|status|list", name) else Severity.SETTING
+        severity = Severity.HARMLESS if re.search("monitor|status|list", name) else Severity.SETTING
         result.omit(settings[name].line, f"{primitive.id} {name}", no_equivalent(), severity)
     options = {name.replace("-", "_"): value for name, value in options.items()}
     secrets = {name: options.pop(name) for name in list(options) if is_secret(name, options[name])}
@@ -144,8 +138,69 @@ def _read_device(
     return _Device(primitive, agent, targets, options, secrets, outlet_option, timeout, is_off, runners)
 
 
+def _take_outlet_option(agent: str, options: dict[str, str]) -> str:
+    """Return the option in which Pacemaker names the target, or "" if the device always switches the same machine."""
+    is_board = _ONE_MACHINE.fullmatch(agent) and not parse_boolean(options.get("port_as_ip", ""), False)
+    default = "" if is_board else "port" if agent in ("fence_xvm", "fence_virt") else "plug"
+    option = options.pop("pcmk_host_argument", default)
+    for name in ("port", "plug", option):
+        if options.get(name) == "dynamic":  # Pacemaker replaces this word with the target.
+            del options[name]
+    return "" if option == "none" or {"port", "plug", "domain", "uuid", option} & options.keys() else option
+
+
+def _take_targets(config: Configuration, hosts: str, options: dict[str, str], *, has_outlets: bool) -> dict[str, str]:
+    """Return the value of ``_Device.targets``, or raise ``Unsupported``."""
+    nodes = {node.name.lower(): node.name for node in config.nodes}
+    targets = {name.lower(): nodes.get(name.lower(), name) for name in re.split(r"[\s,;]+", hosts) if name}
+    for name, outlet in re.findall(r"(?<![^\s;])([^\s;:=]+)[:=]((?:\\.|[^\s;])+)", options.pop("pcmk_host_map", "")):
+        targets[name.lower()] = outlet.replace("\\", "")
+    is_static = options.pop("pcmk_host_check", "static-list") == "static-list"
+    if targets and (is_static or not has_outlets):
+        return targets
+    # Pacemaker asks the device for its outlets. hasys relies on the agent to fail for one that does not exist.
+    if has_outlets and not parse_boolean(options.get("missing_as_off", ""), False):
+        return nodes | targets
+    # A device without outlets reaches one machine, so running it for any other node would power off the wrong one.
+    outlet = options.get("plug") or options.get("port") or options.get("domain", "")
+    if outlet.lower() not in nodes:
+        raise Unsupported(
+            msg("pacemaker_import.no_fence_target", "does not say which node it fences; set pcmk_host_list")
+        )
+    return {outlet.lower(): outlet}
+
+
 def _can_fence(device: _Device, node: Node) -> bool:
-    return not device.targets or node.name.lower() in device.targets
+    """Return whether another node may use the device against this one. A lost node cannot fence itself."""
+    return node.name.lower() in device.targets and any(runner != node.name for runner in device.runners)
+
+
+def _remove_unsafe_devices(config: Configuration, devices: dict[str, _Device], result: PacemakerImport) -> None:
+    """Remove and report each device that no node can use, or that switches the same machine for two nodes."""
+    fenced: dict[tuple[_Device, str], list[str]] = {}
+    for node in config.nodes:
+        for device in {device for level in _levels(config, node, devices, PacemakerImport()) for device in level}:
+            outlet = device.targets[node.name.lower()] if device.outlet_option else ""
+            fenced.setdefault((device, outlet), []).append(node.name)
+    shared = {device: names for (device, _), names in fenced.items() if len(names) > 1}
+    for name, device in list(devices.items()):
+        targets = [node for node in config.nodes if node.name.lower() in device.targets]
+        if device in shared:
+            reason = msg(
+                "pacemaker_import.device_for_several",
+                "switches the same machine for {names}, so it could power off a surviving node; name only that "
+                "machine in pcmk_host_list or pcmk_host_map",
+                names=", ".join(shared[device]),
+            )
+        elif targets and not any(_can_fence(device, node) for node in targets):
+            reason = msg(
+                "pacemaker_import.device_without_runner",
+                "no node other than its target may run it; correct its location constraints",
+            )
+        else:
+            continue
+        del devices[name]
+        result.omit(device.primitive.line, name, reason, Severity.FENCING)
 
 
 def _is_target(level: Element, node: Node) -> bool:
@@ -160,6 +215,7 @@ def _levels(
 ) -> list[list[_Device]]:
     """Return the ways to fence a node, in order. Without a topology, any one device is sufficient."""
     topology = [level for level in config.fencing_levels if _is_target(level, node)]
+    topology = [level for level in topology if level.get("target")] or topology
     if not topology:
         return [[device] for device in devices.values() if _can_fence(device, node)]
     levels = []
@@ -174,23 +230,49 @@ def _levels(
     return levels
 
 
+def _fit_levels(
+    node: Node, levels: list[list[_Device]], runners: list[str], result: PacemakerImport
+) -> tuple[list[list[_Device]], list[str]]:
+    """Return the levels that fit into one Fencing, and those of ``runners`` that may run all of them."""
+    kept: list[list[_Device]] = []
+    for level in levels:
+        common = [runner for runner in runners if all(runner in device.runners for device in level)]
+        if not common:
+            reason = msg(
+                "pacemaker_import.no_common_runner",
+                "hasys runs all devices for {node} on one node, and the location constraints leave none",
+                node=node.name,
+            )
+        elif len(kept) == _MAX_LEVELS:
+            reason = msg(
+                "pacemaker_import.too_many_levels", "a node can have at most {limit} fencing levels", limit=_MAX_LEVELS
+            )
+        else:
+            kept.append(level)
+            runners = common
+            continue
+        for device in level:
+            result.omit(device.primitive.line, device.primitive.id, reason, Severity.FENCING)
+    return kept, runners
+
+
 def _write_node(
     config: Configuration, node: Node, levels: list[list[_Device]], action: str, timeout: float | None,
     result: PacemakerImport,
 ) -> bool:  # fmt: skip
     """Add the Fencing of a node, and return whether it has one."""
+    others = [other.name for other in config.nodes if other is not node]
+    levels, runners = _fit_levels(node, levels, others, result)
     name, used = result.nodes[node.name], [device for level in levels for device in level]
     if not used:
         return False
-    specs = [{"devices": [_device_spec(device, node, result) for device in level]} for level in levels[:_MAX_LEVELS]]
+    specs = [{"devices": [_device_spec(device, node, result) for device in level]} for level in levels]
     spec: dict[str, Any] = specs[0]["devices"][0] if len(used) == 1 else {"levels": specs}
     if action in ("off", "poweroff") or any(device.is_off for device in used):
         spec["action"] = "Off"
     if timeout and "timeout" not in spec:
         spec["timeout"] = format_seconds(min(3600, max(1, timeout)))
-    others = [other.name for other in config.nodes if other is not node]
-    runners = [other for other in others if all(other in device.runners for device in used)]
-    if runners and runners != others:
+    if runners != others:
         spec["nodes"] = [result.nodes[runner] for runner in runners]
     spec["wait"] = _WAIT
     try:
@@ -213,7 +295,7 @@ def _write_node(
 def _device_spec(device: _Device, node: Node, result: PacemakerImport) -> dict[str, Any]:
     options = dict(device.options)
     if device.outlet_option:
-        options[device.outlet_option] = device.targets.get(node.name.lower(), node.name)
+        options[device.outlet_option] = device.targets[node.name.lower()]
     spec: dict[str, Any] = {"agent": device.agent, **({"options": options} if options else {})}
     if device.secrets:
         name = to_dns_label(device.primitive.id, "fence")
