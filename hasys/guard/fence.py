@@ -36,7 +36,7 @@ from hasys.guard.fence_plan_entries import (
 )
 from hasys.guard.shared_disk_release import DiskReleaser, ReleaseProgress
 from hasys.guard.state_file import AgentProcess, StoredPlan
-from hasys.linux import announced_routes, cgroup
+from hasys.linux import announced_routes, cgroup, source_routes
 from hasys.linux.disks import process_holders
 from hasys.linux.netlink import InterfaceAddress, RouteNetlink
 from hasys.linux.procfs import started_at
@@ -198,7 +198,9 @@ class LinuxMachine:
     def remove_addresses(self, addresses: Iterable[str], interface: str = "") -> None:
         """Remove the addresses from this interface, or from all interfaces if none is given, and withdraw them."""
         planned = tuple(addresses)
-        self._route.delete_addresses(self._find_addresses(planned, interface))
+        present = self._find_addresses(planned, interface)
+        source_routes.detach_own_routes(self._route, {assigned.address for assigned in present})
+        self._route.delete_addresses(present)
         announced_routes.delete_routes(self._route, planned)
 
     def present_addresses(self, addresses: Iterable[str], interface: str = "") -> list[str]:

@@ -23,7 +23,7 @@ from typing import TypeVar
 import anyio
 from anyio import to_thread
 
-from hasys.linux import announced_routes, netlink
+from hasys.linux import announced_routes, netlink, source_routes
 from hasys.linux.netlink import InterfaceAddress, Link, RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
@@ -260,6 +260,7 @@ class AddressTable:
             write.assigned.address for write in batch if not write.present and write.assigned.interface == "lo"
         ]:
             announced_routes.delete_routes(rtnetlink, on_lo)
+        source_routes.detach_own_routes(rtnetlink, {write.assigned.address for write in batch if not write.present})
         codes = rtnetlink.change([*netlink.promote_secondaries_requests(removed - {0}), *requests])[-len(batch) :]
         for position, write in enumerate(batch):
             if write.bgp_metric and not codes[position]:
