@@ -46,8 +46,10 @@ def _requirements(resource: pb.OcfResource) -> Requirements:
     spec = resource.spec
     programs = tuple(path for name in _PROGRAM_PARAMETERS if (path := spec.parameters.get(name, "")).startswith("/"))
     directory = spec.parameters.get("directory", "").rstrip("/") if spec.agent == "ocf:heartbeat:Filesystem" else ""
+    link = spec.parameters.get("link", "").rstrip("/") if spec.agent == "ocf:heartbeat:symlink" else ""
+    backup = link and link + spec.parameters.get("backup_suffix", "")
     return Requirements(
-        managed_paths=(directory,) if directory else (),  # The files in it move with the group.
+        managed_paths=tuple(sorted({directory, link, backup} - {""})),  # They exist only where the group runs.
         shares_files=bool(directory),
         helpers=(Invocation((str(agent_path(spec.agent)),)),),
         programs=programs or _DEFAULT_PROGRAMS.get(spec.agent, ()),

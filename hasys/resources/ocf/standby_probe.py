@@ -10,7 +10,7 @@ import anyio
 from hasys.api.schema.kinds import resource_kind
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
-from hasys.ocf.exit_codes import ExitCode, Severity, severity_of
+from hasys.ocf.exit_codes import ExitCode, Severity, exit_reason, severity_of
 from hasys.ocf.parameters import check_parameters
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
@@ -85,4 +85,11 @@ def _is_certain_failure(result: ActionResult, context: PreflightContext) -> bool
         return False
     if any(resource_kind(earlier).outlives_lease for earlier in context.earlier):  # That is more than an address.
         return _MISSING_COMMAND.search(result.output) is not None
-    return not (context.earlier and _MISSING_ADDRESS in result.output)
+    return not (context.earlier and _blames_address(result.output, context))
+
+
+def _blames_address(output: str, context: PreflightContext) -> bool:
+    """Return whether an agent misses an earlier address of the group, or a gateway that this address may reach."""
+    addresses = {resource_kind(earlier).claims(earlier).get("address") for earlier in context.earlier}
+    words = {word.strip(".:") for word in re.findall(r"[\w.:]+", exit_reason(output).lower())}
+    return _MISSING_ADDRESS in output or not words.isdisjoint(addresses) or {"gateway", "unreachable"} <= words

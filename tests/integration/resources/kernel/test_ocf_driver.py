@@ -369,10 +369,28 @@ async def test_probe_reports_what_keeps_a_standby_from_starting_the_resource(nod
     assert "did you mean 'size'" in await node.probe(node.resource(parameters={"sise": "1"}))
     assert "cannot read secretFile" in await node.probe(node.resource(secret_file="/nonexistent"))
     node.script("validate-all", "echo 'ocf-exit-reason:/srv/app.conf not found'; exit 5")
-    assert "/srv/app.conf not found" in await node.probe(resource, pb.VirtualIP())
+    address = pb.VirtualIP(spec=pb.VirtualIPSpec(address="192.0.2.9/24"))
+    assert "/srv/app.conf not found" in await node.probe(resource, address)
     assert await node.probe(resource, pb.SharedDisk()) == "", "the disk may have the file"
     node.script("validate-all", 'echo "ocf-exit-reason:Setup problem: couldn\'t find command: lvm"; exit 5')
     assert "find command: lvm" in await node.probe(resource, pb.SharedDisk())
     node.state_file.touch()
     assert "is running on this node" in await node.probe(resource)
     assert set(node.calls()) == {"validate-all"}
+
+
+@pytest.mark.parametrize(
+    ("address", "reason", "is_reported"),
+    [
+        ("192.0.2.9/24", "We are not serving [192.0.2.9]", False),
+        ("192.0.2.9/24", "Gateway address 192.0.2.1 is unreachable.", False),
+        ("2001:db8::9/64", "Source address 2001:db8::9 is not available", False),
+        ("192.0.2.9/24", "We are not serving [198.51.100.9]", True),
+    ],
+)
+async def test_probe_expects_an_earlier_address_to_be_missing(
+    node: OcfHarness, address: str, reason: str, is_reported: bool
+) -> None:
+    node.script("validate-all", f"echo 'ocf-exit-reason:{reason}'; exit 5")
+    earlier = pb.VirtualIP(spec=pb.VirtualIPSpec(address=address))
+    assert bool(await node.probe(node.resource(), earlier)) == is_reported
