@@ -38,7 +38,7 @@ def explain_takeover_allowed(assignment: Assignment, previous: Node | None, grou
     if previous.record.fence_confirmed:
         return msg(
             "placement.handover_fence_confirmed",
-            "an operator confirmed that {node} is powered off",
+            "{node} is confirmed to be powered off",
             node=assignment.previous_node,
         )
     if previous.seen.released.get(group, 0) >= assignment.previous_epoch:

@@ -105,9 +105,7 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
     if not node.runs_groups:
         return NodeCondition(NodeState.READY) if seen.connected else NodeCondition(NodeState.LOST, STORE_UNREACHABLE)
     if record.fence_confirmed and not has_recent_contact(node, view):
-        return NodeCondition(
-            NodeState.LOST, msg("node_condition.fence_confirmed", "an operator confirmed that it is powered off")
-        )
+        return NodeCondition(NodeState.LOST, msg("node_condition.fence_confirmed", "it is confirmed to be powered off"))
     if view.now >= node_loss_deadline(node, view):
         cannot_receive = seen.last_heard is not None and view.now < seen.last_heard + view.timing.suspicion_timeout
         if record.shutdown_boot_id and not cannot_receive:
