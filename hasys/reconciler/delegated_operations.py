@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
 import anyio
 from anyio.abc import TaskGroup
 
+from hasys.api.schema.fence_levels import explain_shared_levels
 from hasys.api.schema.kinds import executing_node_of
 from hasys.api.schema.operation_validation import drilled_groups, is_backup_drill
 from hasys.api.schema.prose_fields import get_prose
@@ -67,6 +68,7 @@ class CommandExecutor:
         config_file: Path | None = None,
         rebuild: Callable[[RebuildRequest], Awaitable[None]] | None = None,
         handle_database_request: Callable[[DatabaseRequest], Awaitable[str]] | None = None,
+        get_fencings: Callable[[], Iterable[pb.Fencing]] = tuple,
     ) -> None:
         """Create the executor.
 
@@ -85,6 +87,7 @@ class CommandExecutor:
         self._drill = drill
         self._rebuild = rebuild
         self._handle_database_request = handle_database_request
+        self._get_fencings = get_fencings
         self._environment = {CONFIG_VARIABLE: str(config_file)} if config_file else {}
         self._started: set[str] = set()
         self._limiter = anyio.CapacityLimiter(MAX_CONCURRENT)
@@ -204,6 +207,8 @@ class CommandExecutor:
     async def _run_fence_agent(self, spec: pb.OperationSpec) -> pb.RunResult:
         log.warning("fencing %s: %s", spec.node, spec.reason)
         try:
+            if danger := explain_shared_levels(spec.node, spec.fencing, self._get_fencings()):
+                raise fence_agent.FenceFailed(danger)
             outcome = await fence_sequence.fence(spec.fencing)
         except fence_agent.FenceFailed as e:
             log.error("cannot fence %s: %s", spec.node, e)

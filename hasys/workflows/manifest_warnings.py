@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from hasys.api.schema.fence_levels import explain_shared_levels
 from hasys.api.schema.kinds import ref_of, resource_kind, unwrap_resource
 from hasys.api.schema.protobuf_time_conversion import format_duration, seconds
 from hasys.model.coded_messages import concat, msg
@@ -23,6 +24,8 @@ def find_warnings(objects: Iterable[pb.Object]) -> list[str]:
         if (resource := unwrap_resource(obj)) is not None
         for note in resource_kind(resource).find_notes(resource, groups.get(resource.metadata.group))
     ]
+    fencings = [obj.fencing for obj in objects if obj.WhichOneof("kind") == "fencing"]
+    notes += filter(None, (explain_shared_levels(item.metadata.name, item.spec, fencings) for item in fencings))
     return notes + [
         msg(
             "apply_workflow.long_stop_timeout",

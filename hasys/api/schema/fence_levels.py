@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from hasys.api.schema.protobuf_time_conversion import duration, duration_field_seconds, seconds
 from hasys.model.coded_messages import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
@@ -14,6 +16,8 @@ POWER_OFF_SECONDS = 3.0
 """The time for which all devices of a level stay off in a reboot, so that the power supplies discharge."""
 POWER_ON_ATTEMPTS = 2
 """The number of attempts to switch a device on again."""
+
+_ADDRESS_OPTIONS = frozenset(("ip", "ipaddr", "plug", "port", "domain", "uuid"))
 
 Level = list[pb.FencingDevice]
 
@@ -43,6 +47,34 @@ def describe_device(level: int, number: int, agent: str) -> str:
     """Return the name of a device for messages. Levels and devices count from 1."""
     return msg(
         "fence_levels.device", "level {level}, device {number} ({agent})", level=level, number=number, agent=agent
+    )
+
+
+def explain_shared_levels(target: str, spec: pb.FencingSpec, fencings: Iterable[pb.Fencing]) -> str:
+    """Return why fencing ``target`` with ``spec`` could power off another node of ``fencings``, or "".
+
+    The Pacemaker importer of 0.3.0 could give each node the devices of all nodes. Equal devices can also be correct:
+    the secret file may name the machine, or one address may lead to the peer over a direct cable.
+    """
+    levels = [
+        level
+        for level in spec.levels
+        if all(not device.secret_file or not _ADDRESS_OPTIONS.isdisjoint(device.options) for device in level.devices)
+    ]
+    others = [
+        other.metadata.name
+        for other in fencings
+        if other.metadata.name != target and sum(level in other.spec.levels for level in levels) > 1
+    ]
+    if spec.nodes or not others:
+        return ""
+    return msg(
+        "fence_levels.shared",
+        "{target} and {other} have the same fence devices, so a fence could power off the surviving node and is "
+        "refused; keep only each node's own devices ('hasys edit fencing {target}'), or set spec.nodes if they are "
+        "correct",
+        target=target,
+        other=min(others),
     )
 
 

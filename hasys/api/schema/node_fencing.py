@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from hasys.api.schema.fence_levels import explain_shared_levels
 from hasys.api.schema.kinds import Ref, Resource, ref_of, resource_kind, unwrap_resource
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.coded_messages import concat, msg
@@ -15,9 +16,11 @@ def explain_missing_fencing(resource: Resource, group: pb.Group, get: Callable[[
 
     ``get`` returns the Node and Fencing objects. The instances of a farm do not take over from each other.
     """
-    if not resource_kind(resource).needs_node_fencing(resource):
-        return ""
     if group.spec.mode == pb.GroupSpec.Farm or len(group.spec.nodes) < 2:
+        return ""
+    if resource_kind(resource).outlives_lease and (warning := _explain_refused_fence(group, get)):
+        return warning
+    if not resource_kind(resource).needs_node_fencing(resource):
         return ""
     nodes = [node.name for node in group.spec.nodes if not _is_reset_when_lost(node.name, get)]
     if not nodes:
@@ -39,6 +42,12 @@ def find_fencing_warnings(objects: Iterable[pb.Object], stored: Iterable[pb.Obje
         if resource and group and (warning := explain_missing_fencing(resource, group.group, known.get)):
             warnings.append(concat(str(ref_of(obj)), ": ", warning))
     return warnings
+
+
+def _explain_refused_fence(group: pb.Group, get: Callable[[Ref], pb.Object | None]) -> str:
+    objects = (get(Ref("Fencing", "", node.name)) for node in group.spec.nodes)
+    fencings = [obj.fencing for obj in objects if obj is not None and len(obj.fencing.spec.levels) > 1]
+    return next(filter(None, (explain_shared_levels(item.metadata.name, item.spec, fencings) for item in fencings)), "")
 
 
 def _is_reset_when_lost(name: str, get: Callable[[Ref], pb.Object | None]) -> bool:

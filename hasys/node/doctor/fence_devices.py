@@ -51,6 +51,8 @@ async def check_fencings(fencings: Sequence[pb.Fencing], node: str) -> list[Find
         if target == node or (spec.nodes and node not in spec.nodes):
             continue
         check = msg("doctor.check_fencing", "fencing of {node}", node=target)
+        if danger := fence_levels.explain_shared_levels(target, spec, fencings):
+            findings.append(Finding(WARN, check, danger, _advise_fix(target)))
         for number, level in enumerate(fence_levels.levels_of(spec), 1):
             for index, device in enumerate(level, 1):
                 name = fence_levels.describe_device(number, index, device.agent) if spec.levels else device.agent
@@ -59,10 +61,14 @@ async def check_fencings(fencings: Sequence[pb.Fencing], node: str) -> list[Find
     return findings
 
 
-async def _check_device(check: str, name: str, spec: pb.FencingDevice, target: str) -> Finding:
-    fix = msg(
+def _advise_fix(target: str) -> str:
+    return msg(
         "doctor.fix_fence_device", "fix this before {node} has to be fenced; see 'hasys docs fencing'", node=target
     )
+
+
+async def _check_device(check: str, name: str, spec: pb.FencingDevice, target: str) -> Finding:
+    fix = _advise_fix(target)
     try:
         device = await Device.load(name, spec)
     except fence_agent.FenceFailed as e:

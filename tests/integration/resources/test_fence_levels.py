@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema import fence_levels
+from hasys.api.schema.node_fencing import explain_missing_fencing
 from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.lab.powerswitch import PowerSwitch
 from hasys.node.doctor.fence_devices import check_fencings
@@ -17,7 +18,9 @@ from hasys.node.doctor.host_checks import GOOD, WARN
 from hasys.resources.fence_agent import FenceFailed
 from hasys.resources.fence_sequence import fence
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.manifest_warnings import find_warnings
 from tests.proofs import proves
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.anyio, proves("K4")]
 
@@ -176,3 +179,21 @@ async def test_real_agents_fall_back_from_a_dead_board_to_two_outlets(tmp_path: 
     summary = await fence(levels([board], dummies))
     assert re.match(r"level 2 \(fence_dummy \+ fence_dummy\): off, on \S+ s; failed before: level 1, device 1", summary)
     assert [outlet.read_text() for outlet in outlets] == ["on", "on"]
+
+
+async def test_doctor_apply_and_status_warn_if_two_nodes_have_the_same_levels(rack: Rack) -> None:
+    shared = pb.FencingSpec(levels=[pb.FencingLevel(devices=[rack.device(plug)]) for plug in "ab"])
+    fencings = [pb.Fencing(metadata=pb.Metadata(name=name), spec=shared) for name in ("n1", "n2")]
+    assert has_message(str(await check_fencings(fencings, "n1")), "fence_levels.shared")
+    assert has_message(find_warnings(pb.Object(fencing=fencing) for fencing in fencings)[0], "fence_levels.shared")
+    group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1"), pb.GroupNode(name="n2")]))
+    stored = {fencing.metadata.name: pb.Object(fencing=fencing) for fencing in fencings}
+    warning = explain_missing_fencing(pb.SystemdUnit(), group, lambda ref: stored[ref.name])
+    assert has_message(warning, "fence_levels.shared")
+
+
+def test_levels_whose_secret_files_name_the_machine_may_look_the_same() -> None:
+    devices = [pb.FencingDevice(agent=agent, secret_file=f"/etc/{agent}") for agent in ("fence_ipmilan", "fence_apc")]
+    shared = pb.FencingSpec(levels=[pb.FencingLevel(devices=[device]) for device in devices])
+    other = pb.Fencing(metadata=pb.Metadata(name="n1"), spec=shared)
+    assert fence_levels.explain_shared_levels("n2", shared, [other]) == ""

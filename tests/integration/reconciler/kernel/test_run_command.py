@@ -35,6 +35,7 @@ class ExecutorHarness:
         self.cgroup = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
         self.records, self.outputs = RuntimeRecords(directory / "r"), OutputFiles(directory / "o")
         self.failures_left = 0
+        self.fencings: list[pb.Fencing] = []
         self.results: list[pb.RunResult] = []
 
     async def report(self, report: AgentReport) -> Sequence[str]:
@@ -61,7 +62,15 @@ class ExecutorHarness:
     async def run(self, *operations: pb.Operation, results: int = 1) -> list[pb.RunResult]:
         """Return the results that a new agent reports when it sees these operations."""
         agent = CommandExecutor(
-            "n1", self.cgroup, self.records, self.outputs, self.report, self, self.compare, self.drill
+            "n1",
+            self.cgroup,
+            self.records,
+            self.outputs,
+            self.report,
+            self,
+            self.compare,
+            self.drill,
+            get_fencings=lambda: self.fencings,
         )
 
         async def watch_operations() -> AsyncIterator[pb.Operation]:
@@ -181,3 +190,24 @@ async def test_process_restart_is_reported_and_agent_restart_by_next_agent(harne
     harness.records.write(RECORD_GROUP, "restart-guard", {"command": [], "pid": 1})  # The guard's PID is unchanged.
     (guard,) = await harness.run(restart_operation("guard"))
     assert (guard.outcome, guard.exited) == (english("agent.operation_result_unknown"), False)
+
+
+@pytest.mark.parametrize(("own", "nodes", "is_refused"), [("ab", [], True), ("bc", [], False), ("ab", ["n1"], False)])
+async def test_fence_is_refused_if_the_surviving_node_has_the_same_levels(
+    harness: ExecutorHarness, tmp_path: Path, own: str, nodes: list[str], is_refused: bool
+) -> None:
+    agent = tmp_path / "fence_file"
+    agent.write_text(f"#!/bin/sh\ncat >>{tmp_path}/calls\n")
+    agent.chmod(0o755)
+
+    def spec(boards: str) -> pb.FencingSpec:
+        devices = (pb.FencingDevice(agent=str(agent), options={"ip": board}) for board in boards)
+        return pb.FencingSpec(levels=[pb.FencingLevel(devices=[device]) for device in devices], nodes=nodes)
+
+    harness.fencings = [
+        pb.Fencing(metadata=pb.Metadata(name=name), spec=spec(boards)) for name, boards in (("n1", own), ("n2", "ab"))
+    ]
+    operation = run_operation()
+    operation.spec.CopyFrom(pb.OperationSpec(type="Fence", node="n2", by="n1", fencing=spec("ab")))
+    (result,) = await harness.run(operation)
+    assert (result.exit_code, (tmp_path / "calls").exists()) == (int(is_refused), not is_refused)
