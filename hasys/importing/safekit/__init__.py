@@ -12,7 +12,7 @@ from typing import Any
 
 from hasys.importing.result import ImportResult, parse_nodes, to_dns_label
 from hasys.importing.safekit import document
-from hasys.importing.safekit.addresses import add_addresses
+from hasys.importing.safekit.addresses import add_addresses, find_address_macros
 from hasys.importing.safekit.directories import add_directories
 from hasys.importing.safekit.document import Element
 from hasys.importing.safekit.monitors import MonitorTranslator
@@ -73,7 +73,8 @@ def translate(text: str, options: ImportOptions, scripts: Files | None = None) -
 
     Raise ``Refused`` for invalid XML, a module for Windows, an empty template, and data that cannot be replicated.
     """
-    result, root = ImportResult(), document.parse(text, options.macros)
+    address_macros = find_address_macros(document.parse(text, options.macros), options.addresses)
+    result, root = ImportResult(), document.parse(text, {**options.macros, **address_macros})
     services = root.take_all("service")
     if len(services) != 1 or (mode := services[0].take("mode")) not in ("mirror", "farm", "light"):
         raise Refused(msg("import_safekit.no_service", "expected one <service> with the mode mirror, farm or light"))
@@ -99,8 +100,25 @@ def translate(text: str, options: ImportOptions, scripts: Files | None = None) -
             )
         )
     MonitorTranslator(result, group, group_spec, programs, addresses, retries).translate(service)
+    _report_unset_macros(result, root)
     report_remaining(result, root)
     return result
+
+
+def _report_unset_macros(result: ImportResult, element: Element) -> None:
+    """Report each macro without a value that has gone into the manifest."""
+    if not element.is_used or element.skip_reason:
+        return
+    for attribute, names in element.unset_macros.items():
+        for name in names if attribute not in element.attributes else ():
+            text = msg(
+                "import_safekit.unset_macro",
+                "the macro {name} has no value; give it one with --set {name}=VALUE",
+                name=name[:64],
+            )
+            result.record_behavior_difference(text, element.line)
+    for child in element.children:
+        _report_unset_macros(result, child)
 
 
 def _refuse_windows(root: Element, scripts: Files) -> None:

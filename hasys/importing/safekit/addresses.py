@@ -8,11 +8,31 @@ from typing import Any
 
 from hasys.api.schema import string_formats
 from hasys.importing.result import ImportResult, to_dns_label
-from hasys.importing.safekit.document import Element
+from hasys.importing.safekit.document import Element, is_placeholder
 from hasys.model.coded_messages import msg
 from hasys.model.virtual_mac import is_unicast_mac
 
 _Address = ipaddress.IPv4Interface | ipaddress.IPv6Interface
+
+
+def find_address_macros(root: Element, given: Sequence[str]) -> dict[str, str]:
+    """Return the values that the ``given`` addresses supply for macros, which scripts and checks may use too."""
+    elements = [
+        element
+        for interface in root.take_all("service", "vip", "interface_list", "interface")
+        for tag in ("real_interface", "virtual_interface")
+        for element in interface.take_all(tag, "virtual_addr")
+    ]
+    written = {_parse_ip(element.attributes.get("addr", "")) for element in elements}
+    spare = [ip for ip in dict.fromkeys(str(ipaddress.ip_interface(text).ip) for text in given) if ip not in written]
+    macros: dict[str, str] = {}
+    for element in elements:
+        value, names = element.attributes.get("addr", ""), element.unset_macros.get("addr", [])
+        if spare and not _parse_ip(value) and macros.keys().isdisjoint(names):
+            ip = spare.pop(0)
+            if len(names) == 1 and is_placeholder(value):
+                macros[names[0]] = ip
+    return macros
 
 
 def add_addresses(

@@ -13,7 +13,7 @@ from hasys.model.errors import Refused
 _MACRO = re.compile(r"%([A-Za-z_][\w.-]*)%")
 _DURATION = re.compile(r"([0-9]{1,9})(d|h|m|s|ms|us|)")
 _UNIT_SECONDS = {"d": 86400, "h": 3600, "m": 60, "s": 1, "ms": 1e-3, "us": 1e-6}
-_MAX_DEPTH, _MAX_VALUE_CHARS = 16, 4096
+_MAX_DEPTH, _MAX_VALUE_CHARS, _MAX_REPORTED_MACROS = 16, 4096, 8
 
 
 @dataclass(eq=False)
@@ -29,6 +29,8 @@ class Element:
     is_used: bool = False
     skip_reason: str = ""
     """Why the element and its children are not translated, if the translator knows."""
+    unset_macros: dict[str, list[str]] = field(default_factory=dict)
+    """For each attribute, the empty or undefined macros that its value uses, also through other macros."""
 
     def take_all(self, *path: str) -> list[Element]:
         """Return the descendants along a path of tags, and mark the elements on that path as translated."""
@@ -84,14 +86,27 @@ def parse(text: str, overrides: Mapping[str, str]) -> Element:
             )
         return expanded
 
+    unset: dict[str, list[str]] = {name: [] for name in overrides}
+
+    def find_unset(value: str) -> list[str]:
+        names = (name for used in _MACRO.findall(value) for name in unset.get(used, [used]))
+        return list(dict.fromkeys(names))[:_MAX_REPORTED_MACROS]
+
     for element in definitions:
         element.is_used = True
-        name, value = element.take("name"), expand(element.take("value"))
-        macros[name] = overrides.get(name, value)
+        name, value = element.take("name"), element.take("value")
+        if name not in overrides:
+            macros[name], unset[name] = expand(value), find_unset(value) if value.strip() else [name]
     for element in root.walk():
+        element.unset_macros = {name: find_unset(value) for name, value in element.attributes.items()}
         element.attributes = {name: expand(value).strip() for name, value in element.attributes.items()}
         element.text = "\n".join(map(expand, element.text.split("\n"))) if element.tag == "failover" else element.text
     return root
+
+
+def is_placeholder(value: str) -> bool:
+    """Return whether an expanded value is empty, or is nothing but an undefined macro."""
+    return not value or _MACRO.fullmatch(value) is not None
 
 
 def has_macro(value: str) -> bool:

@@ -192,3 +192,26 @@ def test_exclusion_without_an_exact_equivalent_is_replicated(attribute: str) -> 
 def test_modules_that_cannot_work_are_refused_with_the_reason(text: str, code: str) -> None:
     with pytest.raises(Refused, match=pattern(code)):
         translate(text)
+
+
+def template(macros: str, *addresses: str) -> str:
+    elements = "".join(f'<virtual_addr addr="{address}"/>' for address in addresses)
+    vip = f"<interface_list><interface><real_interface>{elements}</real_interface></interface></interface_list>"
+    return module(f'{macros}<vip>{vip}</vip><user><var name="URL" value="http://%IP%/"/></user>')
+
+
+@pytest.mark.parametrize(
+    "macros", ['<macro name="IP" value=""/>', "", '<macro name="BASE" value=" "/><macro name="IP" value="%BASE%"/>']
+)
+def test_given_address_reaches_every_use_of_its_macro(macros: str) -> None:
+    result = translate(template(macros, "shop.example", "%IP%"), addresses=["192.0.2.8/24", "192.0.2.9/25"])
+    imported = specs(result)
+    assert imported["Application/application"]["start"]["env"]["URL"] == "http://192.0.2.9/"
+    assert [spec["address"] for spec in imported.values() if "address" in spec] == ["192.0.2.8/24", "192.0.2.9/25"]
+    assert not is_reported(result, "import_safekit.unset_macro")
+
+
+def test_empty_macro_that_a_script_receives_is_reported_unless_the_user_chose_that() -> None:
+    text = template('<macro name="IP" value=""/>', "192.0.2.8")
+    assert is_reported(translate(text), "import_safekit.unset_macro")
+    assert not is_reported(translate(text, macros={"IP": ""}), "import_safekit.unset_macro")
