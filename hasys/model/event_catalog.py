@@ -384,7 +384,8 @@ _REASONS = (
     ),
     EventReason(
         "OperationFailed", W, "{operation}: {cause}",
-        meaning="An operator's command has failed. The message says why.",
+        meaning="An operator's command has failed. The message says why. The event is Normal if the command was "
+        "refused at once, or if it only ran a program, because the operator has then seen the result.",
         advice="Fix the problem in the message, then run the command again.",
         measures="how long the command took",
     ),

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from hasys.model.coded_messages import concat, msg
-from hasys.model.placement_records import OperationRecord
+from hasys.model.placement_records import OperationRecord, OperationState
 
 
 class OperationType(StrEnum):
@@ -71,6 +71,16 @@ class Operation:
     """For ``RUN``, whether the command is one step of a hasys command and not an operator's own."""
     denied: str = ""
     """Why the requester is no longer authorized for this operation. Empty if they still are."""
+
+    @property
+    def concerns_only_caller(self) -> bool:
+        """Whether a failure at this point is only an answer to the caller: a refusal, or a program's exit status.
+
+        Nobody waits for a scheduled operation or for a fence.
+        """
+        if self.at or self.type is OperationType.FENCE:
+            return False
+        return self.type is OperationType.RUN or self.record.state is OperationState.PENDING
 
     @property
     def cause(self) -> str:

@@ -46,6 +46,8 @@ class Event:
     cause: str = ""
     is_internal: bool = False
     """Whether the event ends an operation that is only one step of a hasys command."""
+    is_routine: bool = False
+    """Whether the event is Normal, whatever severity its reason has."""
 
 
 DecisionStep = RecordWrite | FenceRequest | Event

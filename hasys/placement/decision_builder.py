@@ -150,6 +150,7 @@ class DecisionBuilder:
             duration=duration,
             cause=message,
             is_internal=operation.is_internal,
+            is_routine=operation.concerns_only_caller,
         )
         record = placement_records.OperationRecord(state, epoch, message, duration)
         self._add_steps(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record), event)

@@ -12,7 +12,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from hasys.model.cluster_view import Group, Operation, OperationType
-from hasys.model.coded_messages import join_texts, msg
+from hasys.model.coded_messages import join_texts, msg, program_output
 from hasys.model.node_jobs import is_job_command
 from hasys.model.placement_records import NodeState, Phase
 from hasys.placement import (
@@ -599,6 +599,7 @@ def _pause_or_resume(builder: DecisionBuilder, op: Operation) -> str:
             if until
             else ""
         )
+        cause = join_texts("; ", filter(None, (program_output(op.reason), cause)))
         builder.add_group_event(op.group, "GroupPaused" if paused else "GroupResumed", actor=op.actor, cause=cause)
     message = (
         msg("placement.paused", "automatic failover of {group} is paused", group=op.group)

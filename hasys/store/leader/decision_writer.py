@@ -104,8 +104,9 @@ def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
     """Return the Event object for a placement event. The store assigns its name."""
     regarding = pb.Key(kind="Group", name=event.group) if event.group else pb.Key(kind="Node", name=event.node)
     elapsed = event.duration
+    severity = event_catalog.Severity.NORMAL if event.is_routine else event_catalog.get_reason(event.reason).severity
     result = pb.Event(
-        type=event_catalog.get_reason(event.reason).severity.value,
+        type=severity.value,
         reason=event.reason,
         message=event.message,
         actor=event.actor,
