@@ -105,7 +105,8 @@ class Manager:
         self._metrics = NodeMetricsStore(database, self.clusters, time.time)
         self._notifications = NotificationState(database, vault)
         self.dispatcher = Dispatcher(self._notifications, self.clusters)
-        self.clusters.on_events += [self._recorder.on_events, self.dispatcher.on_events]
+        self.dispatcher.history = self._recorder
+        self.clusters.on_events += [self.dispatcher.on_events, self._recorder.on_events]
         coordinator = SenderCoordinator(MANAGER_SENDER, self.dispatcher, self.clusters, time.monotonic)
         self._acknowledgements = AcknowledgementStore(database, self.clusters, time.time)
         self._demo = Demo(descriptors["demo"], self.clusters.notify_change) if "demo" in descriptors else None

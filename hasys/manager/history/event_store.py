@@ -1,6 +1,9 @@
 """The event store: events are written once, found through a full-text index, and deleted when they expire.
 
 The ID of an event is its time in microseconds since 1970, so a search returns the newest events without sorting.
+
+The manager adds its own events about the outages in which a cluster records none. Their names begin with ``m``, and
+their sequence numbers are negative, so they say nothing about the completeness of the cluster's events.
 """
 
 from __future__ import annotations
@@ -25,7 +28,8 @@ from hasys.v1 import objects_pb2 as pb
 _Item = TypeVar("_Item")
 SEVERITIES = tuple(Severity)
 MATCH_ALL = SearchQuery()
-_EVENT_NAME = re.compile(r"e[0-9]{1,18}", re.ASCII)
+_EVENT_NAME = re.compile(r"[em][0-9]{1,18}", re.ASCII)
+_IS_FROM_CLUSTER = EVENTS.c.number >= 0
 _BATCH_SIZE = 1_000
 """The maximum number of events in one SQL statement."""
 _MAX_PREFIX_EXPANSIONS = 50
@@ -134,7 +138,7 @@ class EventStore:
         """Return the cluster's newest event with this name, for example ``e1234``, or None."""
         if not _EVENT_NAME.fullmatch(name):
             return None
-        matching = sa.select(EVENTS).where(EVENTS.c.cluster == cluster, EVENTS.c.number == int(name[1:]))
+        matching = sa.select(EVENTS).where(EVENTS.c.cluster == cluster, EVENTS.c.number == _parse_sequence_number(name))
         query = matching.order_by(EVENTS.c.recorded.desc()).limit(1)
         row = await self._database.transact(lambda connection: connection.execute(query).first())
         return None if row is None else _event_from_row(row)
@@ -195,7 +199,7 @@ class EventStore:
             watermarks = {row.cluster: row.until for row in connection.execute(sa.select(EVENT_WATERMARKS))}
             ranges = {}
             for cluster in clusters:
-                ids = sa.select(EVENTS.c.id).where(EVENTS.c.cluster == cluster).limit(1)
+                ids = sa.select(EVENTS.c.id).where(EVENTS.c.cluster == cluster, _IS_FROM_CLUSTER).limit(1)
                 first = connection.execute(ids.order_by(EVENTS.c.id)).scalar()
                 last = connection.execute(ids.order_by(EVENTS.c.id.desc())).scalar()
                 if first is not None and last is not None:
@@ -264,7 +268,7 @@ def _insert_events(
                 "number": number,
                 "recorded": _recorded_micros(event),
                 "grade": SEVERITIES.index(Severity(event.type)) if event.type in SEVERITIES else 0,
-                "gap": None if follows else _history_complete_until(connection, cluster, event_id),
+                "gap": None if follows or number < 0 else _history_complete_until(connection, cluster, event_id),
                 "event": event.SerializeToString(),
                 "story": group_of_lifecycle_event(event),
             }
@@ -291,7 +295,7 @@ def _insert_events(
 def _history_complete_until(connection: sa.Connection, cluster: str, event_id: int) -> int | None:
     """Return the time up to which the events before ``event_id`` are complete, or None if there is no earlier event."""
     previous = sa.select(sa.func.max(EVENTS.c.id)).where(EVENTS.c.cluster == cluster, EVENTS.c.id < event_id)
-    last = connection.execute(previous).scalar()
+    last = connection.execute(previous.where(_IS_FROM_CLUSTER)).scalar()
     watermark = connection.execute(
         sa.select(EVENT_WATERMARKS.c.until).where(EVENT_WATERMARKS.c.cluster == cluster)
     ).scalar()
@@ -319,7 +323,11 @@ def _allocate_ids(connection: sa.Connection, events: Sequence[pb.Event]) -> list
 
 
 def _sequence_number(event: pb.Event) -> int:
-    return int(event.metadata.name[1:])
+    return _parse_sequence_number(event.metadata.name)
+
+
+def _parse_sequence_number(name: str) -> int:
+    return -int(name[1:]) if name.startswith("m") else int(name[1:])
 
 
 def _recorded_micros(event: pb.Event) -> int:

@@ -11,9 +11,11 @@ from hasys.api.schema.failover_timeline import (
     START_REASONS,
     TRAIL_SECONDS,
     Timeline,
+    TimelineMark,
     build_timeline,
     related_events,
 )
+from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.history.availability_calculation import (
     NODE_DOWN_REASONS,
     NODE_UP_REASON,
@@ -23,11 +25,12 @@ from hasys.manager.history.availability_calculation import (
     compute_availability,
     compute_node_downtime,
 )
-from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
+from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.failover_timelines import is_move_start
 from hasys.manager.history.interruption_events import CONTEXTUAL_REASONS
-from hasys.manager.history.outage_correction import MAX_REPORT_LAG_MICROS
+from hasys.manager.history.outage_correction import MAX_REPORT_LAG_MICROS, group_contiguous_periods
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_group, field_term
+from hasys.manager.notifications.manager_event_reasons import GROUP_DOWN, GROUP_UNKNOWN
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import GroupStatePeriod
 from hasys.model.farm_names import is_instance
@@ -38,6 +41,9 @@ _MAX_EVENTS = 200
 """The maximum number of events that are read for one move, or for the absences of one node."""
 _PAGE_SIZE, _MAX_PAGES = 20, 50
 """The limits of the backward search for the last event that shows whether a group served."""
+_OUTAGE_REASONS = (GROUP_DOWN, GROUP_UNKNOWN)
+_ADOPTION_LAG_MICROS = 60_000_000
+"""A new leader adopts a group that runs under a quorum override at most this long after its election."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +53,10 @@ class MoveRecord:
     id: int
     cluster: str
     timeline: Timeline
+    downtime: int | None = None
+    """The microseconds without service, if the move ended an outage in which the cluster recorded no events."""
+    is_ongoing: bool = False
+    """For the kind ``outage``, whether the group is still down."""
 
 
 class GroupHistory:
@@ -60,10 +70,57 @@ class GroupHistory:
         return {} if self._outages is None else await self._outages.periods(cluster, span)
 
     async def moves(self, search: SearchQuery, span: TimeSpan, limit: int) -> list[MoveRecord]:
-        """Return up to ``limit`` matching moves that started within the span, newest first."""
-        start_search = replace(search, required=(*search.required, reason_terms(START_REASONS)))
-        starts = await self._events.find(start_search, span, limit)
-        return [await self._load_move(start) for start in starts]
+        """Return up to ``limit`` matching moves that started within the span, newest first.
+
+        An observed outage that no move has ended is listed as a move of the kind ``outage``.
+        """
+        start_search = replace(search, required=(*search.required, reason_terms((*START_REASONS, *_OUTAGE_REASONS))))
+        observed: dict[str, dict[str, list[GroupStatePeriod]]] = {}
+        records: list[MoveRecord] = []
+        while len(records) < limit and (starts := await self._events.find(start_search, span, limit - len(records))):
+            for start in starts:
+                if start.cluster not in observed:
+                    observed[start.cluster] = await self._observed_periods(start.cluster, ALL_TIME)
+                periods = observed[start.cluster].get(event_group(start.event), [])
+                if (record := await self._load_move_or_outage(start, periods)) is not None:
+                    records.append(record)
+            span = TimeSpan(span.begin, starts[-1].id)
+        return records
+
+    async def _load_move_or_outage(self, start: StoredEvent, periods: Sequence[GroupStatePeriod]) -> MoveRecord | None:
+        """Return the record that begins with this event, or None if another record shows the event's outage."""
+        move = await self._load_move(start) if is_move_start(start.event) else None
+        cluster, group = start.cluster, event_group(start.event)
+        episodes = [TimeSpan(items[0].begin, items[-1].end) for items in group_contiguous_periods(periods)]
+        episode = next((item for item in reversed(episodes) if item.begin <= start.id), None)
+        if episode is None or start.id > episode.end + _ADOPTION_LAG_MICROS:
+            return move
+        following = (item.begin for item in episodes if item.begin > start.id)
+        span = TimeSpan(episode.begin, min([episode.end + _ADOPTION_LAG_MICROS, *following]))
+        if start.id != await self._find_outage_owner(cluster, group, span, episode.end):
+            return move
+        # The failure may precede the loss of the majority by a few seconds.
+        measured = TimeSpan(episode.begin - MAX_REPORT_LAG_MICROS, episode.end)
+        intervals = await self.interruptions(cluster, group, measured, None, 0)
+        if not (intervals := [item for item in intervals if item.end > episode.begin]):
+            return move
+        downtime = sum(item.duration for item in intervals)
+        if move is not None:
+            return replace(move, downtime=downtime)
+        is_ongoing = episode == episodes[-1] and self._outages is not None and self._outages.is_down(cluster, group)
+        return MoveRecord(start.id, cluster, _outage_timeline(start.event, intervals), downtime, is_ongoing)
+
+    async def _find_outage_owner(self, cluster: str, group: str, span: TimeSpan, ended: int) -> int | None:
+        """Return the ID of the event whose record shows an outage: the move that ended it, or else its first alert."""
+        moves = [
+            item.id
+            for item in await self._events.lifecycle_events(cluster, span, group, _MAX_EVENTS)
+            if is_move_start(item.event) and (item.id <= ended or item.event.reason == "OathAdopted")
+        ]
+        if moves:
+            return moves[-1]
+        search = SearchQuery((group_terms(cluster, group), reason_terms(_OUTAGE_REASONS)))
+        return next((item.id for item in await self._events.find(search, span, 1, oldest_first=True)), None)
 
     async def _load_move(self, start: StoredEvent) -> MoveRecord:
         cluster, group = start.cluster, event_group(start.event)
@@ -152,6 +209,18 @@ class GroupHistory:
         before = await self._events.find(search, TimeSpan(0, span.begin), 1)
         within = await self._events.find(search, span, _MAX_EVENTS, oldest_first=True)
         return compute_node_downtime([stored.event for stored in (*before, *within)], span)
+
+
+def _outage_timeline(alert: pb.Event, intervals: Sequence[ServingInterval]) -> Timeline:
+    """Return the timeline of an outage that no move has ended."""
+    origin = intervals[0].begin
+    marks = tuple(
+        TimelineMark((item.begin - origin) / 1e6, (item.end - origin) / 1e6, "", item.cause, GROUP_DOWN)
+        for item in intervals
+    )
+    return Timeline(
+        event_group(alert), 0, "outage", "", "", get_prose(alert, "cause"), "", origin * 1000, 0.0, marks, ()
+    )
 
 
 def _extend_span_to_outage_events(span: TimeSpan, observed: Mapping[str, Sequence[GroupStatePeriod]]) -> TimeSpan:

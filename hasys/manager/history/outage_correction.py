@@ -31,13 +31,13 @@ def correct_periods_from_events(
     Both arguments are sorted by time.
     """
     result: list[GroupStatePeriod] = []
-    for episode in _group_contiguous_periods(periods):
+    for episode in group_contiguous_periods(periods):
         if remaining := _trim_to_graceful_stop(episode, events):
             result += _end_at_restart(remaining, events)
     return result
 
 
-def _group_contiguous_periods(periods: Sequence[GroupStatePeriod]) -> list[list[GroupStatePeriod]]:
+def group_contiguous_periods(periods: Sequence[GroupStatePeriod]) -> list[list[GroupStatePeriod]]:
     """Group the observed outage periods that follow each other without a gap."""
     episodes: list[list[GroupStatePeriod]] = []
     for period in periods:

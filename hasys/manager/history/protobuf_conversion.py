@@ -8,6 +8,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.manager.history.availability_calculation import AvailabilityRecord, ServingInterval
 from hasys.manager.history.failover_timelines import end_reason, outage_range
 from hasys.manager.history.group_history import MoveRecord
+from hasys.manager.notifications.manager_event_reasons import GROUP_RECOVERED
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import encode_codes
 
@@ -28,7 +29,11 @@ def move_to_proto(record: MoveRecord) -> pb.Move:
         ],
     )  # fmt: skip
     downtime = outage_range(timeline)
-    if downtime is not None and downtime[1] is not None:
+    if timeline.kind == "outage" and not record.is_ongoing:
+        message.ended = GROUP_RECOVERED
+    if record.downtime is not None:
+        message.outage.CopyFrom(duration_from_micros(record.downtime))
+    elif downtime is not None and downtime[1] is not None:
         message.outage.CopyFrom(duration_from_micros(round((downtime[1] - downtime[0]) * 1e6)))
     return message
 

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.retention_period_setting import RetentionPolicy
 from hasys.manager.outages.outage_store import OutageLog
+from hasys.model.coded_messages import iter_coded_messages
 from hasys.model.errors import HasysError, Unavailable
 from hasys.v1 import objects_pb2 as pb
 
@@ -20,6 +23,8 @@ log = logging.getLogger("hasys.manager")
 
 RETRY_SECONDS = 5.0
 """The interval of the recorder's loop, and thus the delay before a failed write is retried."""
+WRITE_WAIT_SECONDS = 2.0
+"""How long the stream of a cluster's events waits for the database. The alerts depend on the same stream."""
 WATERMARK_INTERVAL_SECONDS = 60.0
 """How often the recorder stores the time up to which the events are complete."""
 CONTACT_TIMEOUT_SECONDS = 10.0
@@ -48,6 +53,9 @@ class EventRecorder:
         """The clusters that have unwritten events, each with the first batch that could not be written."""
         self._synced: set[str] = set()
         """The clusters whose events have been received and stored at least once in this run."""
+        self._observations: deque[tuple[str, pb.Event]] = deque()
+        """The manager's own events that are not stored yet, each with its cluster."""
+        self._last_observation = 0
         self.error = ""
         """The reason why the database cannot be written. Empty while writes succeed."""
 
@@ -56,12 +64,32 @@ class EventRecorder:
         if cluster.id in self._backlog:
             return
         try:
-            await self._store(cluster, events)
-            self._synced.add(cluster.id)
+            await asyncio.wait_for(asyncio.shield(self._store(cluster, events)), WRITE_WAIT_SECONDS)
+        except TimeoutError:
+            self._backlog[cluster.id] = events
         except Unavailable as error:
             log.error("cannot store the events of %s, will retry: %s", cluster.name, error)
             self.error = str(error)
             self._backlog[cluster.id] = events
+
+    def on_observation(self, cluster: str, event: pb.Event) -> None:
+        """Queue an event that the manager has created from the observed state of a cluster."""
+        named = pb.Event()
+        named.CopyFrom(event)
+        if event.regarding.kind == "Cluster":  # every user sees this event, but its cause names groups
+            set_prose(named, message=next(iter_coded_messages(get_prose(event, "message"))), cause="")
+        self._last_observation = max(event.time.ToMicroseconds(), self._last_observation + 1)
+        named.metadata.name = f"m{self._last_observation}"
+        named.metadata.created.CopyFrom(event.time)
+        self._observations.append((cluster, named))
+
+    async def save_observations(self) -> None:
+        """Store the manager's own events. On ``Unavailable`` they stay queued, because no cluster has a copy."""
+        while self._observations:
+            cluster, event = first = self._observations[0]
+            await self._events.add(cluster, [event])
+            if self._observations and self._observations[0] is first:  # a concurrent call may have stored it too
+                self._observations.popleft()
 
     async def run(self) -> None:
         """Retry failed writes, update the watermarks and delete expired events until cancelled."""
@@ -118,6 +146,7 @@ class EventRecorder:
             0 if cluster.leader_time is None else await self._retention.cutoff(min(self._clock(), cluster.leader_time))
         )
         await self._events.add(cluster.id, events, since)
+        self._synced.add(cluster.id)
 
     async def _prune_expired_history(self) -> int:
         """Delete expired outage periods and a batch of expired events. Return the number of deleted events.

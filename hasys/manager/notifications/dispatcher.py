@@ -13,6 +13,7 @@ from functools import partial
 
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.manager.cluster_registry import WatchedCluster
+from hasys.manager.history.recorder import EventRecorder
 from hasys.manager.notifications.alert_conditions import ConditionMonitor
 from hasys.manager.notifications.channels import SendError, send
 from hasys.manager.notifications.channels.common import PartialSendError
@@ -79,6 +80,8 @@ class Dispatcher:
         self.decide: Callable[[OutboxEntry], SendDecision] = lambda entry: SendDecision.SEND
         self.on_delivered: Callable[[Sequence[OutboxEntry]], None] = lambda entries: None
         self.sends_heartbeats = True
+        self.history: EventRecorder | None = None
+        """Stores the outage alerts with the events. A fallback notifier keeps no history."""
         self.last_pass = monotonic()
         """When the loop last completed a pass, on the monotonic clock."""
         self._sender = sender
@@ -221,6 +224,8 @@ class Dispatcher:
                 event.time.FromNanoseconds(int((now + cluster.clock_skew) * 1e9))
                 store.add_event_to_incident(cluster.id, cluster.name, event, 0.0, now)
                 store.save_cursor(cluster.id)
+                if self.history is not None:
+                    self.history.on_observation(cluster.id, event)
 
     def _select_sendable(self, entries: Sequence[OutboxEntry], now: float) -> list[OutboxEntry]:
         """Select the entries that this process sends now, and discard those that another process has sent.
@@ -354,6 +359,8 @@ class Dispatcher:
         """Persist the state. A database failure is only logged, so that notifications continue on a full disk."""
         try:
             await self.store.flush()
+            if self.history is not None:
+                await self.history.save_observations()
             self._flush_failing = False
         except Unavailable as error:
             if not self._flush_failing:

@@ -84,6 +84,11 @@ class OutageLog:
                 by_group.setdefault(row["group"], []).append(period)
         return {group: sorted(periods, key=lambda period: period.begin) for group, periods in by_group.items()}
 
+    def is_down(self, cluster: str, group: str) -> bool:
+        """Return whether the group is in an observed outage now."""
+        groups = (item.outages.groups.get(group) for item in self._clusters if item.id == cluster)
+        return any(tracked is not None and tracked.state in (GroupState.DOWN, GroupState.UNKNOWN) for tracked in groups)
+
     async def prune(self, before: int) -> None:
         """Delete the periods that ended before this time."""
         expired = sa.delete(OUTAGE_PERIODS).where(OUTAGE_PERIODS.c.end < before)
