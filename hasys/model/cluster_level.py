@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+ROLE_COMMANDS = 28
+"""A Command can have ``standby`` and ``fault``, and a monitor can have ``tracking``."""
 TAKEOVER_READINESS = 27
 """Keep-alives can report which groups the guard of a two-node cluster is ready to take over."""
 MIGRATION_LEVEL = 26
@@ -72,7 +74,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = TAKEOVER_READINESS
+HIGHEST_FEATURE_LEVEL = ROLE_COMMANDS
 """The highest level of a feature or an operation type in this module."""
 
 

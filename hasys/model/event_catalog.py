@@ -823,6 +823,11 @@ _REASONS = (
         meaning="The stop is retried, or continues if the command has onStartFailure: Continue.",
         advice="Fix the undo command.",
     ),
+    EventReason(
+        "RoleCommandFailed", W, "{resource}: the command for the new role failed on {node}: {cause}",
+        meaning="A Command with standby could not change the role of its service, which may still have the old one.",
+        advice="Check the service on that node before a switchover, and fix the command.",
+    ),
     # Certificate events, reported by each member about itself.
     EventReason(
         "CertificateEnds", W, "the certificate of {node} expires {cause}",

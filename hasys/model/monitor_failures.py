@@ -33,3 +33,5 @@ class MonitorFailure:
 
     A failure that all nodes share counts against none.
     """
+    is_tracking: bool = False
+    """Whether the failure counts against the node only for as long as it lasts."""

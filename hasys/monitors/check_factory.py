@@ -82,7 +82,7 @@ class CheckFactory:
                 s, create_resolver(http.url_host(s.url)), SerialThreadRunner(self._limiter), timeout
             ),
             "ip": lambda s: network_interface_check.AddressAssignedCheck(s, agent),
-            "script": lambda s: script.ScriptCheck(s, runner, environment),
+            "script": lambda s: script.ScriptCheck(s, runner, environment, is_strict=spec.tracking),
             "group": lambda s: group_phase_check.GroupCheck(s, agent, context.node),
             "service": lambda s: systemd_unit.ServiceCheck(s, runner),
             "hasys": lambda s: hasys_processes.StoreAndGuardCheck(s, agent),

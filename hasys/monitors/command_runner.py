@@ -2,18 +2,22 @@
 
 The command of a check runs below the agent's cgroup. All its processes are killed when it exits or is cancelled. The
 processes that a restart command starts belong to the group instead: they keep running, and the guard's plan lists them.
+Those that a tracking check starts belong to the machine, and are moved to a cgroup that is never killed.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 import anyio
+from anyio import to_thread
 
+from hasys.linux.cgroup_migration import move_until_none_left
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.resources.application import process
@@ -25,6 +29,8 @@ MAX_OUTPUT_BYTES = 64 * 1024
 """How much of the end of a command's output is kept. It fits ``drbdsetup``'s report of a volume on many nodes."""
 KILL_TIMEOUT_SECONDS = 1.0
 """How long to wait for a killed command. One that survives (on hung storage) is abandoned and reported."""
+_DISCARD_OUTPUT = CommandSpec(("/bin/sh", "-c", "exec 3</proc/self/fd/1 >/dev/null 2>&1; cat <&3 &"))
+"""Drains its own output pipe until the last writer has closed it. A daemon would block once the pipe is full."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,10 +46,12 @@ class CommandResult:
 class MonitorCommandRunner:
     """Runs the commands of one monitor, one at a time.
 
-    With ``keep_processes``, the processes that a successful command leaves behind are not killed.
+    With ``keep_processes``, the processes that a successful command leaves behind are not killed. With ``move_to``,
+    those of any command move to that cgroup, and a cancellation kills only the command's process group.
     """
 
-    def __init__(self, cgroup: Cgroup, *, keep_processes: bool = False) -> None:
+    def __init__(self, cgroup: Cgroup, *, keep_processes: bool = False, move_to: Cgroup | None = None) -> None:
+        self._move_to = move_to
         self._cgroup = cgroup
         self._keep_processes = keep_processes
 
@@ -77,6 +85,9 @@ class MonitorCommandRunner:
                     tasks.cancel_scope.cancel()
                 succeeded = child.code == 0
             finally:
+                if self._move_to is not None:
+                    _read_output(read_fd, output)
+                    await self._move_descendants(child, self._move_to, path)
                 if not (self._keep_processes and succeeded):
                     await self._kill(child)
         finally:
@@ -85,6 +96,17 @@ class MonitorCommandRunner:
             os.close(read_fd)
             os.close(write_fd)
         return CommandResult(child.code, output.decode("utf-8", "replace").replace("\0", ""))
+
+    async def _move_descendants(self, child: process.Process, destination: Cgroup, pipe: Path) -> None:
+        """End the command, and let the programs that it has started run on without the agent."""
+        with anyio.move_on_after(KILL_TIMEOUT_SECONDS, shield=True):
+            if not child.has_exited():
+                os.killpg(child.pid, signal.SIGKILL)
+                await child.wait()
+        if child.exited and self._cgroup.is_populated():
+            with anyio.CancelScope(shield=True):
+                await to_thread.run_sync(move_until_none_left, self._cgroup.pids, destination.path)
+                await (await process.start(_DISCARD_OUTPUT, destination, pipe)).wait()
 
     async def _kill(self, child: process.Process) -> None:
         """Kill the command and all its descendants."""

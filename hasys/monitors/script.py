@@ -22,7 +22,16 @@ _NUMBER = re.compile(r"([+-]?\d{1,15}(?:\.\d{1,15})?)\s*(%?)")
 class ScriptCheck(Check):
     """Runs a script and evaluates its exit status and output."""
 
-    def __init__(self, spec: mpb.ScriptMonitor, runner: MonitorCommandRunner, environment: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        spec: mpb.ScriptMonitor,
+        runner: MonitorCommandRunner,
+        environment: Mapping[str, str],
+        *,
+        is_strict: bool = False,
+    ) -> None:
+        """Create the check. With ``is_strict``, a script that reports "not ready yet" fails too."""
+        self._is_strict = is_strict
         self._spec = spec
         self._runner = runner
         self._environment = {**environment, **spec.env}
@@ -43,7 +52,7 @@ class ScriptCheck(Check):
             if result.exit_code is not None and result.exit_code >= 0
             else msg("check.killed", "killed")
         )
-        is_starting = is_temporarily_not_ready(spec.command, result.exit_code, result.output)
+        is_starting = not self._is_strict and is_temporarily_not_ready(spec.command, result.exit_code, result.output)
         error = concat(
             spec.command[0],
             ": ",

@@ -334,7 +334,10 @@ def _move_on_monitor_failure(builder: DecisionBuilder, name: str, cause: str) ->
                 + node_selection.describe_unmet_preconditions(group)
             ),
         )
-    _count_failure(builder, name, cause)
+    if all(finding.is_tracking for finding in group.monitor_failures_on(holder)):
+        builder.add_group_event(name, "StartFailed", node=holder, cause=cause)
+    else:
+        _count_failure(builder, name, cause)
     builder.move_group(name, node, cause, "MoveStarted")
     return None
 

@@ -151,6 +151,13 @@ class GroupReconciler:
         await self._farm_readiness.report_readiness(self._epoch if self._is_running else 0, self._runners.values())
         return PERMIT_RETRY_SECONDS if delay is None and self._failed_directories() else delay
 
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the group is meant to be stopped, and none of its resources is left on this node."""
+        group = self._context.cache.groups.get(self.name)
+        is_present = any(runner.is_present for runner in self._runners.values())
+        return self._has_reconciled and group is not None and group.status.assignment.stopped and not is_present
+
     def _update_monitor_suspension(self) -> None:
         """Suspend the monitors together with supervision, and resume them once the stopped services are back."""
         supervision = self._context.get_supervision(self.name) if self._is_running else Supervision.NORMAL

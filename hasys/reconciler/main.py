@@ -76,6 +76,7 @@ from hasys.reconciler.replicas.rebuild import rebuild_replicas
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.replicas.standalone_flag import DIRECTORIES, StandaloneFlag
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext
+from hasys.reconciler.role_follower import RoleDependencies, RoleFollower
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby_readiness import StandbyReadiness
 from hasys.reconciler.store_client import StoreClient, merge_initial_listing
@@ -85,7 +86,7 @@ from hasys.reconciler.virtual_ip_index import AddressIndex
 from hasys.reconciler.volume_metrics import VolumeMetrics
 from hasys.reconciler.work_queue import FORGET, WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords
-from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
+from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, KEPT_DIR, Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import TemporaryError
 from hasys.resources.ocf.pending_stops import PendingStops
@@ -181,7 +182,7 @@ class Agent:
             self.guard.request_permit,
             _make_process_lister(config),
             self._non_virtual_addresses,
-            lambda: self.readiness.problems,
+            lambda: {**self._roles.problems, **self.readiness.problems},
             self.addresses.wait_for_unmanaged_change,
             self._add_metrics,
         )
@@ -347,6 +348,20 @@ class Agent:
         self._adoptions = AdoptionSteps(
             config.name, self.cache, config.data_dir, self._get_handover_outcome, store.report_adoption
         )
+        role_dependencies = RoleDependencies(
+            config.name,
+            self.cache,
+            self.guard,
+            Cgroup(base_cgroup.path / KEPT_DIR),
+            records,
+            self._outputs,
+            systemctl,
+            self.addresses.link,
+            self.monitors.has_failed_monitor,
+            self.reporter.record_event,
+            lambda: tasks.start_soon(self.monitors.send_metrics),
+        )
+        self._roles: RoleFollower = RoleFollower(role_dependencies, tasks)
         self._context = NodeContext(
             node=config.name,
             cache=self.cache,
@@ -391,6 +406,7 @@ class Agent:
                 get_netbios_address=partial(find_netbios_address, self.cache, config.name),
                 get_pooler_environment=partial(build_pooler_environment, self.cache, config.name, databases),
                 get_instance=self._instances.get_or_create_instance,
+                get_role_scripts=self._roles.get_scripts,
                 bgp=self.networks.bgp,
                 migration_tunnels=TunnelService(config, self.cache, self._groups, tasks, directories.accept_migrations),
             ).create,
@@ -539,6 +555,7 @@ class Agent:
             group = self._groups[name] = GroupReconciler(name, self._context)
         delay = await group.reconcile()
         self.monitors.reconcile(name, group.serving_epoch, group.monitor_suspension)
+        self._roles.reconcile(name, is_stopped=group.is_stopped)
         if group.serving_epoch and self.guard.is_connected and self.policy.mode.policy in TIEBREAKER_POLICIES:
             await self._standalone_flag.reconcile(name, self.guard.session)
         self._adoptions.on_group_changed(name)

@@ -25,13 +25,13 @@ from hasys.monitors.base import CheckContext
 from hasys.monitors.check_factory import CheckFactory, check_schedule, evaluation_policy, with_defaults
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.monitors.host_metrics import HostMetrics
-from hasys.monitors.monitor_state_machine import MonitorState, Verdict
+from hasys.monitors.monitor_state_machine import FailureAction, MonitorState, Verdict
 from hasys.monitors.task import MonitorCallbacks, MonitorTask
 from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import AgentReport, StoreClient, set_reported_prose
 from hasys.resources import driver as resources_driver
-from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup
+from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, KEPT_DIR, Cgroup
 from hasys.resources.driver import Supervision
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -134,6 +134,18 @@ class MonitorManager:
             else:
                 self._report_current_verdict(monitor)  # The cache may have been relisted.
 
+    def has_failed_monitor(self, group: str) -> bool | None:
+        """Return whether a monitor with ``on: All`` calls for a failover here, or None if one has no result yet."""
+        is_known = True
+        for name, monitor in self._deps.cache.monitors(group).items():
+            if (monitor.spec.on, monitor.spec.action) == (mpb.MonitorSpec.All, mpb.MonitorSpec.Failover):
+                running = self._running.get((group, name))
+                if running is None or running.task is None or running.task.verdict.state is MonitorState.WAITING:
+                    is_known = False
+                elif running.task.verdict.action is FailureAction.FAILOVER:
+                    return True
+        return False if is_known else None
+
     async def run(self) -> None:
         """Send live metrics to the leader until cancelled."""
         while True:
@@ -209,7 +221,9 @@ class MonitorManager:
         ref = Ref("Monitor", group, name)
         spec = with_defaults(monitor.spec)
         environment = {"HASYS_NODE": self._deps.node, "HASYS_GROUP": farm_of(group), "HASYS_MONITOR": name}
-        commands = MonitorCommandRunner(Cgroup(self._deps.base_cgroup.path / AGENT_DIR / f"monitor.{group}.{name}"))
+        base = self._deps.base_cgroup.path
+        kept = Cgroup(base / KEPT_DIR) if spec.tracking else None
+        commands = MonitorCommandRunner(Cgroup(base / AGENT_DIR / f"monitor.{group}.{name}"), move_to=kept)
         check_context = CheckContext(group, name, commands, self._agent_state, self._deps.node, environment)
         callbacks = MonitorCallbacks(
             on_verdict=lambda verdict: self._report_verdict(ref, running),

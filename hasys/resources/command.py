@@ -5,12 +5,17 @@ leaves behind belong to the resource and are stopped with it.
 
 The undo command runs for every command that was started, however that ended. If the command failed, the undo need not
 succeed. Otherwise a node where the command fails would keep the group from moving to a node where it works.
+
+A Command with ``standby`` has no undo, and owns no processes. See :mod:`hasys.resources.role_scripts`.
 """
 
 from __future__ import annotations
 
 import signal
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
 
 import anyio
 
@@ -29,7 +34,11 @@ from hasys.resources.application.service_interface import ServicePaths, build_co
 from hasys.resources.application.service_restart_supervisor import command_fingerprint
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.kind_registration import Implementation
+from hasys.resources.role_scripts import RoleScripts
 from hasys.v1 import objects_pb2
+
+if TYPE_CHECKING:
+    from hasys.resources.registry import DriverFactory
 
 
 class CommandDriver(Driver):
@@ -38,9 +47,9 @@ class CommandDriver(Driver):
     def __init__(self, context: DriverContext, spec: objects_pb2.CommandSpec, paths: ServicePaths) -> None:
         super().__init__(context)
         self._spec = spec
-        self._paths = replace(
-            paths, fingerprint=command_fingerprint(objects_pb2.CommandSpec(run=spec.run, undo=spec.undo))
-        )
+        standby = spec.standby if spec.HasField("standby") else None
+        commands = objects_pb2.CommandSpec(run=spec.run, undo=spec.undo, standby=standby)
+        self._paths = replace(paths, fingerprint=command_fingerprint(commands))
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         return (CgroupTarget(str(self._paths.cgroup.path)),)
@@ -121,14 +130,46 @@ class CommandDriver(Driver):
         return result
 
 
+class RoleCommandDriver(CommandDriver):
+    """The driver of a Command that has ``standby``. That script runs after the whole group has stopped."""
+
+    def __init__(
+        self,
+        context: DriverContext,
+        spec: objects_pb2.CommandSpec,
+        paths: ServicePaths,
+        get_scripts: Callable[[], RoleScripts],
+    ) -> None:
+        super().__init__(context, spec, paths)
+        self._get_scripts = get_scripts
+
+    async def run(self) -> None:
+        error = ""
+        if not await self.adopt():
+            self.set_state(State.STARTING)
+            error = await self._get_scripts().activate(self._paths, self.context.wait_for_permit)
+            if error and self._spec.on_start_failure != objects_pb2.Continue:
+                self.set_state(State.FAILED, error)
+                return
+        self._paths.save_record(command="done")
+        # A failed resource would keep the group from failing back and from following its monitors' preference.
+        self.set_state(State.RUNNING, error)
+        await anyio.sleep_forever()
+
+
+def _create_driver(resource: objects_pb2.CommandStep, context: DriverContext, factory: DriverFactory) -> Driver:
+    paths = factory.build_service_paths(context)
+    if resource.spec.HasField("standby") and factory.get_role_scripts is not None:
+        return RoleCommandDriver(context, resource.spec, paths, partial(factory.get_role_scripts, resource))
+    return CommandDriver(context, resource.spec, paths)
+
+
 COMMAND = Implementation(
     kind=KIND,
-    create_driver=lambda resource, context, factory: CommandDriver(
-        context, resource.spec, factory.build_service_paths(context)
-    ),
+    create_driver=_create_driver,
     preflight=lambda resource, context: explain_cannot_start(resource.spec.run, context),
     requirements=lambda resource: Requirements(
-        helpers=(Invocation.of(resource.spec.run), Invocation.of(resource.spec.undo))
+        helpers=tuple(Invocation.of(getattr(resource.spec, name)) for name in ("run", "undo", "standby", "fault"))
     ),
     may_provide=True,
     create_drill_driver=lambda resource, context, sandbox: CommandDriver(context, resource.spec, sandbox.paths),

@@ -24,6 +24,7 @@ from hasys.resources.ocf_promotable.instance import Instance
 from hasys.resources.pooler.interfaces import PoolerEnvironment
 from hasys.resources.postgresql.driver import ReplicaHandle
 from hasys.resources.replicated_directory.driver import WorkerHandle as Worker
+from hasys.resources.role_scripts import RoleScripts
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.virtual_ip.announce import Announcer
@@ -128,6 +129,8 @@ class DriverFactory:
     """Return this node's view of a pooler's database and addresses."""
     get_instance: Callable[[pb.OcfResource], Instance] | None = None
     """Return this node's instance of a promotable resource."""
+    get_role_scripts: Callable[[pb.CommandStep], RoleScripts] | None = None
+    """Return this node's runner for the scripts of a Command that has ``standby``."""
     bgp: BgpStatus | None = None
     migration_tunnels: MigrationTunnels | None = None
 

@@ -104,6 +104,7 @@ class MonitorSpec(_message.Message):
     ON_FIELD_NUMBER: _builtins.int
     RESTART_FIELD_NUMBER: _builtins.int
     AT_VIRTUAL_IP_FIELD_NUMBER: _builtins.int
+    TRACKING_FIELD_NUMBER: _builtins.int
     failures: _builtins.int
     """The number of consecutive failed checks that triggers the action."""
     action: Global___MonitorSpec.Action.ValueType
@@ -112,6 +113,8 @@ class MonitorSpec(_message.Message):
     """Where the check runs. Active: on the node that runs the group. All: on each of its nodes, at all times. Standby: on each node that does not have the group."""
     at_virtual_ip: _builtins.bool
     """For tcp, http and script: check the service at the group's virtual IP, as a client does. A script gets the address in HASYS_ADDRESS."""
+    tracking: _builtins.bool
+    """Act like a check of keepalived: a node may take the group again as soon as the check passes, every nonzero exit status is a failure, and programs that a script starts keep running. Requires on: All."""
     @_builtins.property
     def process(self) -> Global___ProcessMonitor:
         """Checks that the given programs are running."""
@@ -234,10 +237,11 @@ class MonitorSpec(_message.Message):
         on: Global___MonitorSpec.Where.ValueType = ...,
         restart: Global___MonitorRestart | None = ...,
         at_virtual_ip: _builtins.bool = ...,
+        tracking: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "ping", b"ping", "process", b"process", "process_count", b"process_count", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "action", b"action", "at_virtual_ip", b"at_virtual_ip", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "on", b"on", "ping", b"ping", "process", b"process", "process_count", b"process_count", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_failures", b"_failures", "action", b"action", "at_virtual_ip", b"at_virtual_ip", "copy", b"copy", "cpu", b"cpu", "failures", b"failures", "group", b"group", "hasys", b"hasys", "http", b"http", "interval", b"interval", "ip", b"ip", "memory", b"memory", "mount", b"mount", "network", b"network", "on", b"on", "ping", b"ping", "process", b"process", "process_count", b"process_count", "replication", b"replication", "restart", b"restart", "script", b"script", "service", b"service", "start_delay", b"start_delay", "tcp", b"tcp", "timeout", b"timeout", "tracking", b"tracking", "traffic", b"traffic", "virtual_ip", b"virtual_ip", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__failures: _TypeAlias = _typing.Literal["failures"]  # noqa: Y015
     _WhichOneofArgType__failures: _TypeAlias = _typing.Literal["_failures", b"_failures"]  # noqa: Y015

@@ -5184,6 +5184,8 @@ class CommandSpec(_message.Message):
     UNDO_FIELD_NUMBER: _builtins.int
     AFTER_FIELD_NUMBER: _builtins.int
     ON_START_FAILURE_FIELD_NUMBER: _builtins.int
+    STANDBY_FIELD_NUMBER: _builtins.int
+    FAULT_FIELD_NUMBER: _builtins.int
     on_start_failure: Global___OnFailure.ValueType
     """With Continue, a failed undo does not block the stop either."""
     @_builtins.property
@@ -5194,6 +5196,14 @@ class CommandSpec(_message.Message):
 
     @_builtins.property
     def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def standby(self) -> Global___Script:
+        """Runs whenever a node becomes a Standby: at boot, after any stop or fence, and when a fault ends. It replaces undo. hasys then kills no process of this Command."""
+
+    @_builtins.property
+    def fault(self) -> Global___Script:
+        """Runs instead of standby while the link of the group's address is down, or a monitor with the action Failover fails on the node."""
+
     def __init__(
         self,
         *,
@@ -5201,10 +5211,12 @@ class CommandSpec(_message.Message):
         undo: Global___Script | None = ...,
         after: _abc.Iterable[_builtins.str] | None = ...,
         on_start_failure: Global___OnFailure.ValueType = ...,
+        standby: Global___Script | None = ...,
+        fault: Global___Script | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["run", b"run", "undo", b"undo"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["fault", b"fault", "run", b"run", "standby", b"standby", "undo", b"undo"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "on_start_failure", b"on_start_failure", "run", b"run", "undo", b"undo"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "fault", b"fault", "on_start_failure", b"on_start_failure", "run", b"run", "standby", b"standby", "undo", b"undo"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -88,6 +88,8 @@ def check_resource_fits_mode(member: Resource, group: pb.Group) -> Iterator[Prob
     obstacle, name = resource_kind(member).farm_obstacle, group.metadata.name
     if getattr(member.spec, "promotable", False):
         obstacle = msg("validation.farm_promotable", "a promotable resource has only one primary")
+    if isinstance(member, pb.CommandStep) and member.spec.HasField("standby"):
+        obstacle = msg("validation.farm_standby", "a farm has no Standby, so use undo instead of standby")
     if group.spec.mode != pb.GroupSpec.Farm:
         if isinstance(member, pb.VirtualIP) and member.spec.HasField("way_in"):
             yield (

@@ -167,7 +167,9 @@ def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
                 where=where,
             ),
         )
-    if where == "Active" and spec.action == mpb.MonitorSpec.Prefer:
+    if spec.tracking and where != "All":
+        yield "spec.on", msg("validation.tracking_needs_all", "must be All, because tracking checks every node")
+    elif where == "Active" and spec.action == mpb.MonitorSpec.Prefer:
         yield (
             "spec.on",
             msg("validation.prefer_needs_all", "is missing: action Prefer compares the nodes, so set on: All"),

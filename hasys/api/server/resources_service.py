@@ -527,6 +527,8 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
     match kind:  # The first match decides, so the cases of one kind are in descending order of level.
         case "Cluster" if obj.cluster.spec.profile == "fastest":
             return msg("feature.profile_fastest", "the profile fastest"), cluster_level.FAILOVER_OPTIONS
+        case "Monitor" if obj.monitor.spec.tracking:
+            return msg("feature.monitor_tracking", "a monitor with tracking"), cluster_level.ROLE_COMMANDS
         case "Monitor" if obj.monitor.spec.at_virtual_ip:
             return msg("feature.monitor_at_virtual_ip", "a monitor with atVirtualIP"), cluster_level.ROUTINE_OPERATIONS
         case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:

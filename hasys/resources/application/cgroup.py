@@ -21,6 +21,8 @@ from hasys.resources.driver import PermanentError, TemporaryError
 
 AGENT_DIR = "agent"
 GROUPS_DIR = "groups"
+KEPT_DIR = "kept"
+"""The cgroup of programs that the user's scripts start and stop. hasys never kills it."""
 REPLICAS_DIR = "copies"
 """The directory for replica processes, ``copies/<group>/<resource>``.
 

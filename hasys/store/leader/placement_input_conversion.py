@@ -251,6 +251,7 @@ def monitor_failures_of(obj: pb.Object) -> Iterator[MonitorFailure]:
                 restore_codes(result.message, result.codes),
                 result.epoch,
                 grace_period=delay,
+                is_tracking=spec.tracking,
             )
 
 

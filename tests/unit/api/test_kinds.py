@@ -46,6 +46,15 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/protect/proposal.py", "workflows/unprotect.py",
         # A module's upgrade replaces the addresses of the remote sites.
         "workflows/module_upgrade.py",
+        # The loss of an address's link runs the fault script of a Command.
+        "reconciler/role_follower.py",
+    ),
+    # A Command with a standby script also acts on the nodes that do not run its group.
+    "Command": (
+        "reconciler/role_follower.py", "resources/role_scripts.py", "resources/registry.py",
+        "api/schema/farm_expansion.py",
+        # 'hasys protect' proposes a command that routes UDP replies.
+        "cli/commands/protect/proposal.py",
     ),
     # The agent unmounts a block device that is mounted on the wrong node.
     "SharedDisk": (
@@ -142,8 +151,6 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "store/backup_restore.py", "store/leader/cluster_status_builder.py",
         "store/leader/placement_input_conversion.py", "cli/output/lost_node_state_masking.py",
     ),
-    # 'hasys protect' proposes a command that routes UDP replies.
-    "Command": ("cli/commands/protect/proposal.py",),
 }  # fmt: skip
 """For each kind, the prefixes of the other paths that may name it, because they implement one feature."""
 

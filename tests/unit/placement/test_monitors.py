@@ -162,3 +162,10 @@ def test_failed_resource_takes_precedence_over_monitor() -> None:
     decision = decide(make_view(BUSY, resources=(failed,)), NOW)
     assignment = decision.groups["web"].assignment
     assert assignment.cause == english("placement.resource_failed", resource="app", node="n1") + ": exit status 1"
+
+
+def test_tracking_monitor_leaves_no_failure_that_would_prevent_the_way_back() -> None:
+    tracked = replace(GATEWAY, since=NOW - 8.0, is_tracking=True)
+    decision = decide(make_view(tracked), NOW)
+    assert (move_targets(decision), list(decision.groups["web"].failures)) == (["n2"], [])
+    assert list(decide(make_view(tracked, BUSY), NOW).groups["web"].failures) == ["n1"]

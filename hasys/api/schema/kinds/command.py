@@ -2,9 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from hasys.api.schema.kinds.base import Column, ResourceKind, format_argv
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.cluster_level import ROLE_COMMANDS
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
+
+
+def _check_spec(step: pb.CommandStep) -> Iterator[tuple[str, str]]:
+    if step.spec.HasField("standby") and step.spec.HasField("undo"):
+        yield "spec.undo", msg("validation.undo_with_standby", "cannot be combined with standby: remove one of the two")
+    if step.spec.HasField("fault") and not step.spec.HasField("standby"):
+        yield "spec.standby", msg("validation.fault_without_standby", "is missing: it runs when a fault ends")
+
+
+def _required_cluster_level(step: pb.CommandStep) -> tuple[str, int] | None:
+    if not step.spec.HasField("standby"):
+        return None
+    return msg("feature.command_standby", "a Command with standby"), ROLE_COMMANDS
+
+
+def _start_duration(step: pb.CommandStep) -> float:
+    """Return the sum of the timeouts, because ``run`` may have to wait for the scripts of the other roles."""
+    others = [script for script in (step.spec.standby, step.spec.fault) if script.command]
+    return sum(duration_field_seconds(script, "timeout") for script in (step.spec.run, *others))
+
 
 KIND = ResourceKind[pb.CommandStep](
     name="Command",
@@ -12,7 +36,9 @@ KIND = ResourceKind[pb.CommandStep](
     plural="commands",
     aliases=("cmd", "cmds"),
     message=pb.CommandStep,
-    editable=("run.timeout", "undo.timeout"),
-    start_duration=lambda step: duration_field_seconds(step.spec.run, "timeout"),
+    editable=("run.timeout", "undo.timeout", "standby.timeout", "fault.timeout"),
+    start_duration=_start_duration,
+    check_spec=_check_spec,
+    feature_level=_required_cluster_level,
     columns=(Column("COMMAND", lambda step: format_argv(step.spec.run.command)),),
 )

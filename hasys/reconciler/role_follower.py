@@ -1,0 +1,183 @@
+"""Tell each Command that has ``standby`` which role this node has in its group.
+
+The role follows from the guard, the links and the monitors of this node, so it is also known without a quorum.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+
+import anyio
+from anyio.abc import TaskGroup
+
+from hasys.api.schema.adoption_records import adoption_phase
+from hasys.api.schema.kinds import Ref
+from hasys.api.schema.virtual_ip_interfaces import interface_on
+from hasys.linux.netlink import Link
+from hasys.model.adoption import AdoptionPhase
+from hasys.model.coded_messages import concat, join_texts
+from hasys.reconciler.guard_connection import GuardConnection
+from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.driver import ResourceInstance, TemporaryError
+from hasys.resources.role_scripts import Role, RoleScripts
+from hasys.resources.systemd_unit.systemctl import Systemctl
+from hasys.v1 import objects_pb2 as pb
+
+POLL_SECONDS = 0.5
+"""The interval at which the links and the monitors are consulted. The loss of a group is noticed at once."""
+BOOT_TIMEOUT_SECONDS = 90.0
+
+
+@dataclass(frozen=True, slots=True)
+class RoleDependencies:
+    """The parts of the agent on which the follower depends."""
+
+    node: str
+    cache: ObjectCache
+    guard: GuardConnection
+    cgroup: Cgroup
+    records: RuntimeRecords
+    outputs: OutputFiles
+    systemctl: Systemctl
+    get_link: Callable[[str], Link | None]
+    has_failed_monitor: Callable[[str], bool | None]
+    """Returns whether a monitor rules this node out for a group, or None if that is not known yet."""
+    record_event: Callable[[str, Ref, int, str], None]
+    on_problem_change: Callable[[], None]
+
+
+@dataclass(slots=True)
+class _Followed:
+    scripts: RoleScripts
+    ref: Ref
+    uid: str
+    is_stopped: bool = False
+    wakeup: anyio.Event = field(default_factory=anyio.Event)
+
+
+class RoleFollower:
+    """Runs the ``standby`` and ``fault`` scripts of this node. The driver of each Command runs ``run``."""
+
+    def __init__(self, deps: RoleDependencies, tasks: TaskGroup) -> None:
+        self._deps, self._tasks = deps, tasks
+        self._followed: dict[str, dict[str, _Followed]] = {}
+        """The Commands, by group and UID."""
+        self._boot_lock, self._has_booted = anyio.Lock(), False
+
+    def reconcile(self, group: str, *, is_stopped: bool = False) -> None:
+        """Follow the group's Commands. ``is_stopped`` says that it is assigned here, but has been stopped."""
+        stored = self._deps.cache.groups.get(group)
+        for command in self._find_commands(group).values():
+            scripts = self.get_scripts(command)
+            if stored is not None and adoption_phase(stored) is AdoptionPhase.TAKING_OVER:
+                is_holder = stored.status.adoption.holders.get(group) == self._deps.node
+                scripts.assume(Role.ACTIVE if is_holder else Role.STANDBY)
+        phase = adoption_phase(stored)
+        for followed in self._followed.get(group, {}).values():
+            if phase is not None and phase.is_handed_back:
+                followed.scripts.assume(Role.STANDBY)  # The deletion of the group must not demote the service.
+            followed.is_stopped = is_stopped
+            followed.wakeup.set()
+
+    def get_scripts(self, command: pb.CommandStep) -> RoleScripts:
+        """Return the scripts of a Command, and follow it from now on."""
+        deps, uid = self._deps, command.metadata.uid
+        ref = Ref("Command", command.metadata.group, command.metadata.name)
+        commands = self._followed.setdefault(ref.group, {})
+        if uid not in commands:
+            instance = ResourceInstance(deps.node, ref.group, ref.name, 0)
+            paths = ServicePaths(instance, deps.cgroup, deps.cgroup, deps.records, deps.outputs)
+            on_error = partial(deps.record_event, "RoleCommandFailed", ref, 0)
+            scripts = RoleScripts(command, paths, self._tasks, self._wait_for_boot, on_error)
+            commands[uid] = _Followed(scripts, ref, uid)
+            self._tasks.start_soon(self._follow, commands[uid])
+        commands[uid].scripts.spec = command.spec
+        return commands[uid].scripts
+
+    @property
+    def problems(self) -> dict[str, str]:
+        """The groups for which this node is not a working Standby, each with the reason."""
+        found = {
+            group: [concat(f.ref.name, ": ", f.scripts.problem) for f in commands.values() if f.scripts.problem]
+            for group, commands in self._followed.items()
+        }
+        return {group: join_texts("; ", problems) for group, problems in found.items() if problems}
+
+    def _find_commands(self, group: str) -> dict[str, pb.CommandStep]:
+        stored = self._deps.cache.groups.get(group)
+        if stored is None or all(node.name != self._deps.node for node in stored.spec.nodes):
+            return {}
+        commands = (each for each in self._deps.cache.resources(group).values() if isinstance(each, pb.CommandStep))
+        return {command.metadata.uid: command for command in commands if command.spec.HasField("standby")}
+
+    async def _follow(self, followed: _Followed) -> None:
+        reported = ""
+        while not self._is_finished(followed):
+            if (problem := followed.scripts.problem) != reported:
+                reported = problem
+                self._deps.on_problem_change()
+            followed.wakeup = anyio.Event()
+            await followed.scripts.follow(lambda: self._select_role(followed))
+            with anyio.move_on_after(POLL_SECONDS):
+                await followed.wakeup.wait()
+        del self._followed[followed.ref.group][followed.uid]
+        if not self._followed[followed.ref.group]:
+            del self._followed[followed.ref.group]
+
+    def _is_finished(self, followed: _Followed) -> bool:
+        """Return whether the Command is gone. If its group is leaving this node for good, ``standby`` runs first."""
+        cache, group = self._deps.cache, followed.ref.group
+        if not cache.synced or followed.uid in self._find_commands(group):
+            return False
+        stored = cache.groups.get(group)
+        is_leaving = (
+            stored is None
+            or stored.metadata.HasField("deleting")
+            or all(node.name != self._deps.node for node in stored.spec.nodes)
+        )
+        return not (is_leaving and followed.scripts.role is Role.ACTIVE)
+
+    def _select_role(self, followed: _Followed) -> Role | None:
+        """Return the role whose script must have run, or None to run nothing now."""
+        deps, group, current = self._deps, followed.ref.group, followed.scripts.role
+        phase = adoption_phase(deps.cache.groups.get(group))
+        if not (deps.cache.synced and deps.guard.is_connected) or (phase is not None and not phase.is_managed):
+            return None
+        plan = deps.guard.plan_of(group)
+        is_held = plan is not None and plan.epoch > deps.guard.released_epoch(group) and not followed.is_stopped
+        if (current is Role.ACTIVE and is_held) or self._is_finished(followed):
+            return None
+        has_fault = self._has_lost_link(group) or deps.has_failed_monitor(group)
+        # Monitors do not run without a store, so a node that boots alone would wait for them in vain.
+        must_decide = current is Role.ACTIVE or (current is None and deps.cache.stale)
+        if has_fault is None and not must_decide:
+            return None
+        return Role.FAULT if has_fault else Role.STANDBY
+
+    def _has_lost_link(self, group: str) -> bool:
+        deps, stored = self._deps, self._deps.cache.groups.get(group)
+        if stored is None or stored.spec.network.lost == pb.GroupNetwork.Never:
+            return False
+        addresses = (each for each in deps.cache.resources(group).values() if isinstance(each, pb.VirtualIP))
+        links = (deps.get_link(name) for address in addresses if (name := interface_on(address.spec, deps.node)))
+        lost = [link is None or not (link.up and link.carrier) for link in links]
+        return any(lost) and (all(lost) or stored.spec.network.lost != pb.GroupNetwork.All)
+
+    async def _wait_for_boot(self) -> None:
+        """Wait until systemd has started the services that the scripts may want to reconfigure."""
+        systemctl = self._deps.systemctl
+        async with self._boot_lock:
+            with anyio.move_on_after(BOOT_TIMEOUT_SECONDS):
+                while not (self._has_booted or systemctl.availability_error()):
+                    with suppress(TemporaryError):
+                        if (await systemctl.call("is-system-running"))[1] not in ("initializing", "starting"):
+                            break
+                    await anyio.sleep(POLL_SECONDS)
+            self._has_booted = True
