@@ -20,14 +20,14 @@ select current_setting('archive_mode') <> 'off' as is_enabled, current_setting('
   coalesce(current_setting('archive_library', true), '') as library,
   (select system_identifier::text from pg_control_system()) as system_id
 """
-_FIRST_SUPPORT = {16: (2, 46), 17: (2, 53), 18: (2, 55)}
+_FIRST_SUPPORT: dict[int, tuple[int, ...]] = {16: (2, 46), 17: (2, 53, 1), 18: (2, 55)}
 """The first version of pgBackRest that supports each newer major version of PostgreSQL."""
 
 
 async def check_supported(cluster: PostgresCluster, version: int) -> None:
     """Raise ``HasysError`` unless this node's pgBackRest supports PostgreSQL ``version``."""
     output = await run_as_server_user(cluster, [PROGRAM, "version"], QUERY_TIMEOUT_SECONDS)
-    installed, required = tuple(map(int, re.findall(r"\d+", output)[:2])), _FIRST_SUPPORT.get(version, ())
+    installed, required = tuple(map(int, re.findall(r"\d+", output)[:3])), _FIRST_SUPPORT.get(version, ())
     if installed < required:
         raise Refused(
             msg(

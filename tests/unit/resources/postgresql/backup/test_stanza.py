@@ -115,6 +115,16 @@ async def test_a_pgbackrest_that_is_older_than_postgresql_is_refused(monkeypatch
         await setup_checks.check_supported(cast(Any, None), 17)
 
 
+@pytest.mark.anyio
+async def test_postgresql_17_needs_a_patch_release_of_pgbackrest(monkeypatch: pytest.MonkeyPatch) -> None:
+    versions = ["pgBackRest 2.53.1", "pgBackRest 2.54.0", "pgBackRest 2.53"]
+    monkeypatch.setattr(setup_checks, "run_as_server_user", AsyncMock(side_effect=versions))
+    for _ in versions[:-1]:
+        await setup_checks.check_supported(cast(Any, None), 17)
+    with pytest.raises(Refused, match=r"needs pgBackRest 2\.53\.1"):
+        await setup_checks.check_supported(cast(Any, None), 17)
+
+
 def test_the_archive_command_quotes_the_repository_for_postgresql_and_the_shell() -> None:
     spec = pb.PostgreSQLBackup(stanza="main", repository="/mnt/100%full 백업")
     command = PgBackRest(cast(Any, SimpleNamespace(data="/data")), spec).archive_command()
