@@ -6,7 +6,7 @@ Every function raises ``HasysError`` on failure.
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from subprocess import SubprocessError
@@ -120,6 +120,8 @@ async def change_settings(context: ReplicaContext, changes: Mapping[str, str | N
         for checked in dict.fromkeys((tuple(lines), tuple(local_files.effective_lines(file_set, node_text)))):
             if error := await context.cluster.threads.run(validation.find_settings_error, settings, checked):
                 raise Refused(msg("postgresql_config.rejected", "{cause}; nothing was changed", cause=error))
+        if error := await _find_slot_conflict(context, local_files.effective_lines(file_set, node_text)):
+            raise Refused(msg("postgresql_config.rejected", "{cause}; nothing was changed", cause=error))
         if await sharing.read_files() is not snapshot:
             raise Refused(msg("postgresql_config.concurrent", "the configuration has just been changed; try again"))
         await context.cluster.threads.run(settings.replace_user_text, path, text)
@@ -128,6 +130,12 @@ async def change_settings(context: ReplicaContext, changes: Mapping[str, str | N
         else:
             await sharing.stop_hiding(set(changes))
             await sharing.publish(session, now=True)
+
+
+async def _find_slot_conflict(context: ReplicaContext, lines: Sequence[str]) -> str:
+    if context.status.state is not ReplicaState.PRIMARY:
+        return ""
+    return await context.cluster.threads.run(validation.find_slot_conflict, context.settings, lines)
 
 
 def _check_is_changeable(
@@ -181,6 +189,7 @@ async def reload(context: ReplicaContext, primary: Peer | None) -> PendingRestar
         lines = local_files.effective_lines(snapshot.file_set, snapshot.node_text)
         errors = [await context.cluster.threads.run(validation.find_settings_error, context.settings, lines)]
         errors.append((await validation.find_rule_errors(session, context.cluster.version)).get(FileKind.HBA, ""))
+        errors.append(await _find_slot_conflict(context, lines))
         if any(errors):
             raise Refused(join_texts("; ", filter(None, errors)))
         await config_maintenance.refresh_config(context, session)

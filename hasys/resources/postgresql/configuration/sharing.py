@@ -164,6 +164,8 @@ class ConfigSharing:
             )
         elif error := await self._threads.run(validation.find_settings_error, context.settings, lines):
             errors[FileKind.SETTINGS] = error
+        elif conflict := await self._threads.run(validation.find_slot_conflict, context.settings, lines):
+            errors[FileKind.SETTINGS] = conflict
         return errors
 
     async def _with_previous_version(
@@ -176,7 +178,8 @@ class ConfigSharing:
         if FileKind.SETTINGS in errors:
             candidate = collect(local_files.layout_of(settings), MemorySource(result | {AUTO: files[AUTO]}))
             lines = local_files.effective_lines(candidate, "")
-            if not await self._threads.run(validation.find_settings_error, settings, lines):
+            conflict = await self._threads.run(validation.find_slot_conflict, settings, lines)
+            if not conflict and not await self._threads.run(validation.find_settings_error, settings, lines):
                 result[AUTO] = files[AUTO]
         return result
 

@@ -18,6 +18,7 @@ from hasys.resources.postgresql.local_instance_discovery import (
     setpriv_prefix,
 )
 from hasys.resources.postgresql.settings import ManagedConfig
+from hasys.resources.postgresql.slots.files import read_states
 from hasys.resources.postgresql.sql_session import Session
 
 _LIBRARY_SETTINGS = ("shared_preload_libraries", "session_preload_libraries", "archive_library")
@@ -40,7 +41,34 @@ def find_settings_error(settings: ManagedConfig, lines: Sequence[str]) -> str:
     return _parse_with_server(settings, lines) or _find_missing_file(settings.cluster, last_values(lines))
 
 
-def _parse_with_server(settings: ManagedConfig, lines: Sequence[str]) -> str:
+def find_slot_conflict(settings: ManagedConfig, lines: Sequence[str]) -> str:
+    """Return why a primary could not start with these lines because of its replication slots, or "". The call blocks.
+
+    The restart of a standby does not reveal this, because a standby drops the slot copies that it cannot load.
+    """
+    slots = read_states(settings.cluster)
+    logical = sorted(name for name, state in slots.items() if state.is_logical)
+    if logical and _query_server(settings, lines, "wal_level").stdout.strip() in ("minimal", "replica"):
+        return msg(
+            "postgresql_config.slots_need_wal_level",
+            "PostgreSQL cannot start with a wal_level below logical while the logical replication slots {names} "
+            "exist; drop them first, or keep wal_level",
+            names=", ".join(logical),
+        )
+    capacity = _query_server(settings, lines, "max_replication_slots").stdout.strip() if slots else ""
+    if capacity.isdecimal() and int(capacity) < len(slots):
+        return msg(
+            "postgresql_config.slots_need_capacity",
+            "PostgreSQL cannot start with a max_replication_slots below {count} while the replication slots {names} "
+            "exist; drop some first, or choose a higher value",
+            count=len(slots),
+            names=", ".join(sorted(slots)),
+        )
+    return ""
+
+
+def _query_server(settings: ManagedConfig, lines: Sequence[str], name: str) -> subprocess.CompletedProcess[str]:
+    """Have PostgreSQL print the value that the parameter ``name`` has with these lines as its configuration."""
     cluster, directory = settings.cluster, settings.runtime_file.parent
     file = settings.runtime_file.with_suffix(f".check-{os.urandom(4).hex()}")
     make_runtime_directory(directory)
@@ -49,7 +77,7 @@ def _parse_with_server(settings: ManagedConfig, lines: Sequence[str]) -> str:
     options = ["-c", f"config_file={file}", "-c", f"data_directory={directory}", "-c", "lc_messages=C"]
     try:
         result = subprocess.run(
-            [*setpriv_prefix(cluster.user), cluster.program("postgres"), "-C", "port", "-D", directory, *options],
+            [*setpriv_prefix(cluster.user), cluster.program("postgres"), "-C", name, "-D", directory, *options],
             capture_output=True,
             text=True,
             errors="replace",
@@ -59,11 +87,17 @@ def _parse_with_server(settings: ManagedConfig, lines: Sequence[str]) -> str:
         )
     finally:
         file.unlink(missing_ok=True)
+    result.stderr = re.sub(rf' in file "{re.escape(str(file))}" line \d+', "", result.stderr)
+    return result
+
+
+def _parse_with_server(settings: ManagedConfig, lines: Sequence[str]) -> str:
+    result = _query_server(settings, lines, "port")
     if result.returncode == 0:
         return ""
     messages = [text for text in _LOG_MESSAGE.findall(result.stderr) if not text.startswith("skipping missing")]
     error = messages[0] if messages else result.stderr.strip()[-200:] or f"exit status {result.returncode}"
-    return program_output(re.sub(rf' in file "{re.escape(str(file))}" line \d+', "", error))
+    return program_output(error)
 
 
 def _find_missing_file(cluster: PostgresCluster, values: Mapping[str, str]) -> str:

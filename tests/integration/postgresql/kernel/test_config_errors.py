@@ -7,8 +7,11 @@ from contextlib import contextmanager
 
 import pytest
 
+from hasys.model.errors import Refused
 from hasys.resources.postgresql import config_maintenance, synchronous_replication
+from hasys.resources.postgresql.configuration import actions
 from hasys.resources.postgresql.interfaces import ReplicaState
+from tests.integration.postgresql.kernel.backup_helpers import create_database
 from tests.integration.postgresql.kernel.environment import (
     SKIP_REASON,
     BackgroundWrite,
@@ -16,6 +19,7 @@ from tests.integration.postgresql.kernel.environment import (
     Node,
     create_environment,
 )
+from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 INVALID_LINES = ("work_mem 4 MB", "work_memo = 4MB")
@@ -80,3 +84,20 @@ async def test_corrected_config_file_applies_at_once(pair: Environment, monkeypa
         await pair.wait_until(lambda node=node: not node.replica.status.message)
         assert await node.query_value("show work_mem") == "5MB"
     assert [node.state for node in pair.nodes] == [ReplicaState.PRIMARY, ReplicaState.IN_SYNC]
+
+
+@pytest.mark.deep
+async def test_settings_with_which_the_primary_could_not_load_its_slots_are_refused() -> None:
+    async with create_database(settings="wal_level = logical") as env:
+        primary, context = env.primary, env.primary.replica.context
+        await primary.query("select pg_create_logical_replication_slot('feed', 'pgoutput')")
+        with pytest.raises(Refused, match=pattern("postgresql_config.slots_need_capacity")):
+            await actions.change_settings(context, {"max_replication_slots": "0"}, node_only=False)
+        with pytest.raises(Refused, match=pattern("postgresql_config.slots_need_wal_level")):
+            await actions.change_settings(context, {"wal_level": "replica"}, node_only=False)
+        await primary.query("alter system set wal_level = replica")
+        with pytest.raises(Refused, match=pattern("postgresql_config.slots_need_wal_level")):
+            await actions.restart(context, None, wait_for_limits=False)
+        await primary.query("select pg_drop_replication_slot('feed')")
+        await actions.restart(context, None, wait_for_limits=False)
+        assert await primary.query_value("show wal_level") == "replica"
