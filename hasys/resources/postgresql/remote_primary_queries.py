@@ -63,16 +63,17 @@ select json_build_object(
     where name ~ '^[0-9A-F]{24}$' and substr(name, 9) = lpad(upper(to_hex(reached >> 32)), 8, '0')
       || lpad(upper(to_hex((reached & 4294967295) / segment)), 8, '0')),
   'history', pg_read_file('pg_wal/' || line || '.history', 0, 1000000, true),
-  'spaces', (select coalesce(json_agg(pg_tablespace_location(oid)), '[]') from pg_tablespace
+  'spaces', (select coalesce(json_agg(encode(textsend(pg_tablespace_location(oid)), 'hex')), '[]') from pg_tablespace
     where pg_tablespace_location(oid) like '/%'),
   'locales', (select json_agg(distinct name) from pg_database, lateral (values (datcollate), (datctype)) as l (name)),
   'asynchronous', exists (select from pg_db_role_setting, unnest(setconfig) as setting
     where setting ~* '^synchronous_commit=(off|local|false|no|0)$'),
   'slots', (select coalesce(json_agg(slot_name), '[]') from pg_replication_slots
     where not temporary and wal_status is distinct from 'lost'),
-  'files', (select json_agg(name) from pg_ls_dir('.') as name))
+  'files', (select json_agg(encode(textsend(name), 'hex')) from pg_ls_dir('.') as name))
 from here
 """
+"""Paths are in hexadecimal, because they need not be valid in the encoding of the database."""
 
 
 class UpstreamUnavailable(HasysError):
@@ -214,7 +215,13 @@ def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password:
     argv = [*cluster.command("psql"), "-XAtqw", "-d", f"{conninfo(cluster, peer)} dbname=postgres"]
     try:
         result = subprocess.run(
-            [*argv, "-c", sql], capture_output=True, text=True, timeout=timeout, env=environment, cwd="/"
+            [*argv, "-c", sql],
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            timeout=timeout,
+            env=environment,
+            cwd="/",
         )
     except subprocess.TimeoutExpired:
         raise UpstreamUnavailable(
@@ -251,12 +258,16 @@ def _parse_state(reply: Mapping[str, Any]) -> UpstreamState:
         forks=parse_history(str(reply["history"] or "")),
         segment_size=segment_size,
         retained_timelines=frozenset(reply["kept"]),
-        tablespaces=tuple(reply["spaces"]),
+        tablespaces=tuple(map(_decode_path, reply["spaces"])),
         locales=tuple(reply["locales"]),
         has_asynchronous_commits=bool(reply["asynchronous"]),
-        files=frozenset(reply["files"]),
+        files=frozenset(map(_decode_path, reply["files"])),
         slots=frozenset(reply["slots"]),
     )
+
+
+def _decode_path(hexadecimal: str) -> str:
+    return os.fsdecode(bytes.fromhex(hexadecimal))
 
 
 def libpq_environment(password: str) -> dict[str, str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -14,11 +15,13 @@ from hasys.resources.postgresql import (
     config_maintenance,
     fast_shutdown_blockers,
     former_primary_wal_archiver,
+    remote_primary_queries,
 )
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.settings import scram_verifier
 from tests.integration.postgresql.kernel.environment import (
     BIN_DIR,
+    PASSWORD,
     PORT,
     SKIP_REASON,
     Environment,
@@ -174,3 +177,24 @@ async def test_the_cause_of_a_failed_start_is_read_from_the_logging_collector() 
         await node.start_primary()
         await env.wait_until(lambda: bool(node.exits))
         assert "could not load" in str(node.exits[0])
+
+
+@pytest.mark.deep
+async def test_a_file_name_that_is_not_utf8_does_not_prevent_a_rewind(env: Environment) -> None:
+    former, standby = env.primary, env.sync_standby
+    name = os.fsdecode("메모.txt".encode("euc-kr"))
+    (standby.data / name).write_text("note")
+    try:
+        await former.power_off()
+        await env.promote(standby)
+        peer = next(peer for peer in former.peers() if peer.name == standby.name)
+        assert name in (await remote_primary_queries.query_state(former.cluster, peer, former.name, PASSWORD)).files
+        (former.data / f"{name}.old").write_text("only here")
+        await former.start_standby()
+        await env.wait_until(lambda: former.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC))
+        kept = [file.read_text() for file in former.directory.rglob(f"{name}.old")]
+        assert kept == ["only here"]
+    finally:
+        for node in env.nodes:
+            for file in node.data.glob(f"{name}*"):
+                file.unlink()
