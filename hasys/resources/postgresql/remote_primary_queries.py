@@ -21,7 +21,7 @@ from hasys.resources.postgresql.control_data import parse_history
 from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.settings import ROLE
-from hasys.resources.postgresql.sql_session import SESSION_SETTINGS
+from hasys.resources.postgresql.sql_session import session_options
 
 QUERY_TIMEOUT_SECONDS = 5.0
 """The timeout for a query."""
@@ -45,6 +45,10 @@ select json_build_object(
     group by collprovider) as used))::text
 """
 """A query for what a server has besides its data: extensions, and the versions of the collation libraries in use."""
+_DISABLE_TRANSACTION_TIMEOUT = (
+    "select set_config('transaction_timeout', '0', false) where current_setting('transaction_timeout', true) <> '0'"
+)
+"""A connection option cannot do this, because the other server may have a version that lacks the parameter."""
 _STATE_QUERY = """
 with here as (
   select case when not pg_is_in_recovery() then substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8) end as line,
@@ -215,7 +219,7 @@ def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password:
     argv = [*cluster.command("psql"), "-XAtqw", "-d", f"{conninfo(cluster, peer)} dbname=postgres"]
     try:
         result = subprocess.run(
-            [*argv, "-c", sql],
+            [*argv, "-c", _DISABLE_TRANSACTION_TIMEOUT, "-c", sql],
             capture_output=True,
             encoding="utf-8",
             errors="replace",
@@ -270,7 +274,7 @@ def _decode_path(hexadecimal: str) -> str:
     return os.fsdecode(bytes.fromhex(hexadecimal))
 
 
-def libpq_environment(password: str) -> dict[str, str]:
+def libpq_environment(password: str, version: int = 0) -> dict[str, str]:
     """Return the connection settings for PostgreSQL's tools as environment variables, which other users cannot see."""
     return {
         "PGPASSWORD": password,
@@ -278,5 +282,5 @@ def libpq_environment(password: str) -> dict[str, str]:
         "PGCHANNELBINDING": "require",
         "PGCONNECT_TIMEOUT": "3",
         "PGPASSFILE": os.devnull,
-        "PGOPTIONS": " ".join(f"-c {name}=" + value.replace(" ", "\\ ") for name, value in SESSION_SETTINGS.items()),
+        "PGOPTIONS": session_options(version),
     }

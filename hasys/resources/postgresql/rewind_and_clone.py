@@ -71,7 +71,7 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: UpstreamState) ->
         "pg_rewind",
         *args,
         timeout=TOOL_TIMEOUT_SECONDS,
-        environment=remote_primary_queries.libpq_environment(context.password),
+        environment=remote_primary_queries.libpq_environment(context.password, context.cluster.version),
     )
     await context.cluster.threads.run(restore_local_files, context.cluster)
     if not error:
@@ -164,7 +164,7 @@ async def clone(context: ReplicaContext, peer: Peer, primary: UpstreamState, cau
         "pg_basebackup",
         *args,
         timeout=TOOL_TIMEOUT_SECONDS,
-        environment=remote_primary_queries.libpq_environment(context.password),
+        environment=remote_primary_queries.libpq_environment(context.password, context.cluster.version),
     )
     await context.cluster.threads.run(restore_local_files, context.cluster)
     return error

@@ -33,7 +33,7 @@ from hasys.resources.postgresql.fast_shutdown_blockers import ShutdownTracker, f
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server_log import CollectorLog
 from hasys.resources.postgresql.settings import FALLBACK_DATABASE
-from hasys.resources.postgresql.sql_session import SESSION_SETTINGS, QueryFailed, Session
+from hasys.resources.postgresql.sql_session import QueryFailed, Session, session_settings
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 
 POLL_SECONDS = 0.01
@@ -463,7 +463,7 @@ class PostgresServer:
         """
         settings = [f"config_file={self.cluster.config}", "synchronous_standby_names="]
         settings.append("wal_keep_size=100TB")  # hasys's default is not read here, and replicas need the WAL.
-        settings += [f"{name}={value}" for name, value in SESSION_SETTINGS.items()]
+        settings += [f"{name}={value}" for name, value in session_settings(self.cluster.version).items()]
         options = [arg for setting in settings for arg in ("-c", setting)]
         args = ["--single", "-D", str(self.cluster.data), *options, FALLBACK_DATABASE]
         return await self.run_tool("postgres", *args, timeout=TOOL_TIMEOUT_SECONDS, statements="\n".join(statements))

@@ -18,22 +18,34 @@ from hasys.util import late_libraries
 
 QUERY_TIMEOUT_SECONDS = 5.0
 """The default timeout for a query."""
-SESSION_SETTINGS = {
+_COMMON_SETTINGS = {
     "default_transaction_isolation": "read committed",  # A hot standby refuses serializable transactions.
     "default_transaction_read_only": "off",
     "exit_on_error": "off",
     "statement_timeout": "0",
     "lock_timeout": "0",
+    "idle_in_transaction_session_timeout": "0",
     "search_path": "pg_catalog",
 }
-"""Settings for every session of hasys, which must work whatever defaults the user has chosen for applications."""
-_BASE_SETTINGS = {**SESSION_SETTINGS, "lc_messages": "C", "application_name": "hasys"}
-
-
+_NEWER_TIMEOUTS = {"idle_session_timeout": 14, "transaction_timeout": 17}
+"""The first version that has each timeout. An older server refuses a connection that sets it."""
 _NO_DATABASE_SQLSTATES = ("3D000", "55000")
 """The SQLSTATEs for a database that does not exist or does not accept connections."""
 _REJECTION_SQLSTATES = ("53300", "28")
 """The SQLSTATE prefixes for too many connections and for a denied login. Neither means that the server is faulty."""
+
+
+def session_settings(version: int = 0) -> dict[str, str]:
+    """Return the settings with which a session works whatever defaults the user has chosen for applications.
+
+    Without the server's major version, return those that every supported version accepts.
+    """
+    return _COMMON_SETTINGS | {name: "0" for name, first in _NEWER_TIMEOUTS.items() if version >= first}
+
+
+def session_options(version: int = 0) -> str:
+    """Return :func:`session_settings` as a value for ``PGOPTIONS``."""
+    return " ".join(f"-c {name}=" + value.replace(" ", "\\ ") for name, value in session_settings(version).items())
 
 
 class QueryFailed(HasysError):
@@ -75,9 +87,8 @@ class Session:
         """
         self._cluster, self._database = cluster, database
         self.role = ROLE
-        self._settings = (
-            {**_BASE_SETTINGS, "synchronous_commit": "on" if synchronous else "local"} if not server_defaults else {}
-        )
+        own = {"lc_messages": "C", "application_name": "hasys", "synchronous_commit": "on" if synchronous else "local"}
+        self._settings = {} if server_defaults else session_settings(cluster.version) | own
         self._connection: Any = None
 
     @property

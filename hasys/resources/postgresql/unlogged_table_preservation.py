@@ -21,6 +21,7 @@ from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server import PostgresServer
+from hasys.resources.postgresql.sql_session import session_options
 from hasys.util.files import sync_directory
 
 log = logging.getLogger(__name__)
@@ -36,7 +37,7 @@ do $$ declare name regclass; begin
 end $$
 """
 _OPTIONS = (
-    "-c synchronous_commit=local -c default_transaction_read_only=off -c statement_timeout=0 -c search_path=pg_catalog"
+    "-c synchronous_commit=local"
     # A client that holds the table's lock may be waiting for a commit that only the end of the promotion releases.
     " -c lock_timeout=5s"
 )
@@ -93,7 +94,7 @@ async def restore_unlogged_after_promotion(server: PostgresServer) -> None:
             "-U",
             server.login_role,
         ]
-        environment = {"PGDATABASE": name, "PGOPTIONS": _OPTIONS}
+        environment = {"PGDATABASE": name, "PGOPTIONS": f"{session_options(cluster.version)} {_OPTIONS}"}
         result = await anyio.run_process([*argv, "-c", _REINDEX_SQL], env=environment, cwd="/", check=False)
         if result.returncode:
             log.warning(

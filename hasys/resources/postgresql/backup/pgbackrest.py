@@ -23,7 +23,7 @@ from anyio import to_thread
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, setpriv_prefix
-from hasys.resources.postgresql.sql_session import SESSION_SETTINGS
+from hasys.resources.postgresql.sql_session import session_options
 from hasys.v1 import objects_pb2 as pb
 
 PROGRAM = "pgbackrest"
@@ -36,8 +36,6 @@ _COMMANDS_WITH_DATA_DIRECTORY = frozenset(
 """The commands that take ``--pg1-path``. pgBackRest rejects an option that a command does not use."""
 _ERROR = re.compile(r"ERROR: \[\d+\]: (.*)", re.DOTALL)
 _MAX_ERROR_CHARS = 400
-_IDLE_TIMEOUT_VERSION = 14
-"""The first PostgreSQL version that has ``idle_session_timeout``."""
 
 
 class PgBackRestFailed(HasysError):
@@ -138,11 +136,7 @@ def describe_failure(output: str) -> str:
 
 def _environment(cluster: PostgresCluster) -> Mapping[str, str]:
     """Return an environment in which the timeouts that the user has set for applications cannot end a backup."""
-    settings = dict(SESSION_SETTINGS)
-    if cluster.version >= _IDLE_TIMEOUT_VERSION:
-        settings["idle_session_timeout"] = "0"
-    options = " ".join(f"-c {name}=" + value.replace(" ", "\\ ") for name, value in settings.items())
-    return {"LC_ALL": "C", "PATH": SEARCH_PATH, "PGOPTIONS": options}
+    return {"LC_ALL": "C", "PATH": SEARCH_PATH, "PGOPTIONS": session_options(cluster.version)}
 
 
 def _as_setting(argv: Sequence[str]) -> str:

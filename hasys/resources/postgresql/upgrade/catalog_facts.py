@@ -113,7 +113,7 @@ async def run_client(context: ReplicaContext, host: str, program: str, *args: st
     It connects to the node's addresses ``host``, because a program that does not run as root cannot use the socket.
     """
     cluster = context.cluster
-    environment = remote_primary_queries.libpq_environment(context.password)
+    environment = remote_primary_queries.libpq_environment(context.password, context.cluster.version)
     environment |= {"PGHOST": host, "PGPORT": str(cluster.port), "PGUSER": ROLE, "PGCLIENTENCODING": "UTF8"}
     environment |= {"PGDATABASE": database} if database else {}
     environment["PGOPTIONS"] += " -c synchronous_commit=local"

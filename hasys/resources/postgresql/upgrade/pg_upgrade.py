@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from hasys.resources.postgresql.program_directories import find_bin_dir
-from hasys.resources.postgresql.sql_session import SESSION_SETTINGS
+from hasys.resources.postgresql.sql_session import session_settings
 from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.resources.postgresql.upgrade.tools import ToolFailed, Workspace
 
@@ -21,7 +21,6 @@ NO_SYNC_VERSION = 15
 STATS_IN_MEMORY_VERSION = 15
 """The first version without ``stats_temp_directory``, which Debian points to a directory of the running server."""
 _ISOLATION = {
-    **{name: value for name, value in SESSION_SETTINGS.items() if name != "search_path"},
     "listen_addresses": "",
     "ssl": "off",
     "archive_mode": "off",
@@ -49,6 +48,7 @@ def server_settings(work: Workspace, version: int, data: Path, config: Path) -> 
     """Return the settings that override the user's configuration ``config`` in a temporary server."""
     old = work.context.cluster
     return {
+        **{name: value for name, value in session_settings(version).items() if name != "search_path"},
         **_ISOLATION,
         **({"stats_temp_directory": "pg_stat_tmp"} if version < STATS_IN_MEMORY_VERSION else {}),
         "wal_level": "replica" if old.wal_level == "minimal" else old.wal_level,

@@ -74,7 +74,7 @@ class Workspace:
         argv += ["".join(f"{statement}\n" for statement in statements), program, *map(str, args)]
         environment = {"LC_ALL": "C", "HOME": str(self.directory)}
         if network:
-            environment |= remote_primary_queries.libpq_environment(self.context.password)
+            environment |= remote_primary_queries.libpq_environment(self.context.password, cluster.version)
         isolation = () if network else ("unshare", "--net")
         command = CommandSpec((*isolation, *map(str, argv)), "root", str(self.directory), environment)
         pipe = output_files.pipe_path(paths.output_file())

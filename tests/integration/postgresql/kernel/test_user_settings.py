@@ -28,6 +28,7 @@ from tests.integration.postgresql.kernel.environment import (
     Node,
     create_environment,
 )
+from tests.support.databases.postgresql_versions import requires_postgresql
 from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
@@ -198,3 +199,18 @@ async def test_a_file_name_that_is_not_utf8_does_not_prevent_a_rewind(env: Envir
         for node in env.nodes:
             for file in node.data.glob(f"{name}*"):
                 file.unlink()
+
+
+@pytest.mark.deep
+@requires_postgresql(17)
+async def test_the_users_transaction_timeout_ends_only_the_transactions_of_clients() -> None:
+    async with create_environment(2, version=17) as env:
+        for node in env.nodes:
+            configure(node, "transaction_timeout = 1s\n")
+        await env.settle()
+        primary, standby, slow = env.primary, env.sync_standby, "select 1 from pg_sleep(1.5)"
+        async with primary.connect() as client:
+            with pytest.raises(asyncpg.PostgresError):
+                await client.execute(slow)
+        assert await primary.query_value(slow) == 1
+        assert await remote_primary_queries.query_value(standby.cluster, standby.peers()[0], PASSWORD, slow) == "1"
