@@ -3,17 +3,26 @@
 from __future__ import annotations
 
 import os
+import re
+import sys
 from dataclasses import dataclass
 from pathlib import Path
+from typing import BinaryIO
 
 import click
 
-from hasys.cli.manifest_sources import read_manifest_files
+from hasys.cli.output_translation import warn
 from hasys.importing import detection, pacemaker, sources
-from hasys.model.coded_messages import msg
+from hasys.importing.result import too_large_error
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
+from hasys.model.text_file_decoding import decode
 
 _META_KEY = "hasys.cli.import_input"
+_MAX_TEXT_BYTES = 1 << 20
+"""The limit for any file but a CIB, whose status section can be large and is quick to parse."""
+_CIB_START = re.compile(rb"(?:^|\?>)[ \t\x80-\xff]*<(?:cib|configuration)\b", re.MULTILINE)
+"""Matches after a byte order mark or a declaration, but not within a line of Pacemaker's log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +35,11 @@ class ImportInput:
 
     @property
     def products(self) -> list[str]:
-        return detection.detect_text(self.text) if self.files is None else detection.detect_files(self.files)
+        """The products that the input may belong to. Raise ``Refused`` for a format that is known to be unusable."""
+        products = detection.detect_text(self.text) if self.files is None else detection.detect_files(self.files)
+        if not products and (reason := detection.explain_unsupported_format(self.text)):
+            raise Refused(concat(self.name, ": ", reason))
+        return products
 
 
 def read_input(ctx: click.Context, argument: str) -> ImportInput:
@@ -38,19 +51,33 @@ def read_input(ctx: click.Context, argument: str) -> ImportInput:
 
 
 def _read(argument: str) -> ImportInput:
+    if argument == "-":
+        return _read_text(msg("cli_apply.standard_input", "standard input"), sys.stdin.buffer)
     path = Path(argument)
     try:
-        if argument != "-" and path.is_dir():
+        if path.is_dir():
             main_file = detection.find_main_file(path)
             if main_file is None:
                 return ImportInput(argument, files=sources.read_directory(path))
             argument = str(main_file)
-        elif argument != "-" and sources.is_archive(path):
+        elif sources.is_archive(path):
             return ImportInput(argument, files=sources.read_archive(path))
+        with open(argument, "rb") as file:
+            return _read_text(argument, file)
     except OSError as error:
         raise Refused(f"{argument}: {error.strerror}") from None
-    [(name, text)] = read_manifest_files([argument], limit=pacemaker.MAX_INPUT_BYTES)
-    return ImportInput(name, text)
+
+
+def _read_text(name: str, file: BinaryIO) -> ImportInput:
+    """Read a file. One that is too large is refused before it is decoded, which can take long."""
+    limit = _MAX_TEXT_BYTES
+    data = file.read(limit + 1)
+    if len(data) > limit and _CIB_START.search(data.replace(b"\0", b"")):
+        limit = pacemaker.MAX_INPUT_BYTES
+        data += file.read(limit + 1 - len(data))
+    if len(data) > limit:
+        raise Refused(concat(name, ": ", too_large_error(limit)))
+    return ImportInput(name, decode(name, data, warn))
 
 
 def read_own_input(argument: str) -> ImportInput:

@@ -34,19 +34,19 @@ def file_option(*, required: bool) -> Callable[[CommandFunction], CommandFunctio
     )
 
 
-def read_manifest_files(names: Sequence[str], limit: int = MAX_INPUT_BYTES) -> list[tuple[str, str]]:
+def read_manifest_files(names: Sequence[str]) -> list[tuple[str, str]]:
     """Return the name and text of every manifest. Raises :class:`Refused`, naming the input that cannot be read."""
-    return [(name, _decode_input(name, data, limit)) for name, data in _read_inputs(names, limit)]
+    return [(name, _decode_input(name, data)) for name, data in _read_inputs(names)]
 
 
-def _read_inputs(names: Sequence[str], limit: int) -> Iterable[tuple[str, bytes]]:
+def _read_inputs(names: Sequence[str]) -> Iterable[tuple[str, bytes]]:
     for name in names:
         if name == "-":
-            yield msg("cli_apply.standard_input", "standard input"), sys.stdin.buffer.read(limit + 1)
+            yield msg("cli_apply.standard_input", "standard input"), sys.stdin.buffer.read(MAX_INPUT_BYTES + 1)
             continue
         path = Path(name)
         if not path.is_dir():
-            yield name, _read_with_size_limit(path, limit)
+            yield name, _read_with_size_limit(path)
             continue
         files = sorted(file for file in path.iterdir() if file.suffix.lower() in _SUFFIXES and file.is_file())
         if not files:
@@ -59,25 +59,25 @@ def _read_inputs(names: Sequence[str], limit: int) -> Iterable[tuple[str, bytes]
                 )
             )
         for file in files:
-            yield str(file), _read_with_size_limit(file, limit)
+            yield str(file), _read_with_size_limit(file)
 
 
-def _read_with_size_limit(path: Path, limit: int) -> bytes:
+def _read_with_size_limit(path: Path) -> bytes:
     try:
         with path.open("rb") as file:
-            return file.read(limit + 1)
+            return file.read(MAX_INPUT_BYTES + 1)
     except OSError as error:
         raise Refused(f"{path}: {error.strerror}") from None
 
 
-def _decode_input(name: str, data: bytes, limit: int) -> str:
-    if len(data) > limit:
+def _decode_input(name: str, data: bytes) -> str:
+    if len(data) > MAX_INPUT_BYTES:
         raise Refused(
             msg(
                 "manifest_input.too_large",
                 "{path}: larger than {limit} MiB; split it into several files",
                 path=name,
-                limit=limit >> 20,
+                limit=MAX_INPUT_BYTES >> 20,
             )
         )
     return decode(name, data, warn)

@@ -9,6 +9,7 @@ from pathlib import Path
 from hasys.importing import hasys_v5, patroni, safekit
 from hasys.importing.hasys_v5.installation import SETTINGS_FILE
 from hasys.importing.sources import Files, find_file
+from hasys.model.coded_messages import msg
 
 _KEEPALIVED = re.compile(
     r"^[ \t]*(?:@\S+[ \t]+)?"
@@ -27,14 +28,44 @@ _TESTS: dict[str, Callable[[str], object]] = {
     "patroni": patroni.is_configuration,
     "hasys-v5": hasys_v5.is_settings_file,
 }
+_PACEMAKER_RELATIVE = re.compile(
+    r"\(class=\w+ (?:provider|type)=|^[ \t*]*(?:Current DC:|totem[ \t]*\{)|\(ocf::?\w+:[\w.-]+\):|<crm_mon\b"
+    r"|<pacemaker-result\b|^(?:Location|Ordering|Colocation) Constraints:",
+    re.MULTILINE,
+)
+"""Matches the listings of pcs, the status of a cluster, and corosync.conf."""
+_HEARTBEAT = re.compile(
+    r"\b(?:IPaddr2?|Filesystem|drbddisk|ldirectord)::\S|^(?:deadtime|auto_failback)[ \t]"
+    r"|\A(?:[ \t]*(?:#.*)?\n)*+[A-Za-z][\w.-]*[ \t]+\d+(?:\.\d+){3}(?:/\S*)?(?:[ \t]+[A-Za-z]\S*)*\s*\Z",
+    re.MULTILINE,
+)
+"""Matches haresources and ha.cf."""
 _MAX_EXAMINED_CHARS = 1 << 20
-_MAIN_FILES = ("keepalived.conf", "cib.xml", "patroni.yml", "patroni.yaml", "config.yml")
+_MAIN_FILES = ("keepalived.conf", "cib.xml", "patroni.yml", "patroni.yaml", "config.yml", "haresources")
 
 
 def detect_text(text: str) -> list[str]:
     """Return the products whose configuration the text could be, beginning with the most likely."""
     text = text[:_MAX_EXAMINED_CHARS]
     return [product for product, test in _TESTS.items() if test(text)]
+
+
+def explain_unsupported_format(text: str) -> str:
+    """For a text that no importer recognizes, return what it is and what to do, or "" if that is unknown."""
+    text = text[:_MAX_EXAMINED_CHARS]
+    if _PACEMAKER_RELATIVE.search(text):
+        return msg(
+            "importer.pacemaker_listing",
+            "this describes a Pacemaker cluster, but is not its whole configuration; import the output of "
+            "'pcs cluster cib' or 'cibadmin --query'",
+        )
+    if _HEARTBEAT.search(text):
+        return msg(
+            "importer.heartbeat",
+            "this looks like haresources or ha.cf of Heartbeat, which hasys cannot import; set up each service with "
+            "'hasys protect' instead (see 'hasys docs protect-a-service')",
+        )
+    return ""
 
 
 def detect_files(files: Files) -> list[str]:

@@ -12,6 +12,7 @@ import yaml
 from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.api.schema.yaml_tree import scalar_type
 from hasys.model.coded_messages import concat, msg, transform_keeping_codes
+from hasys.model.errors import Refused
 
 MAX_INPUT_CHARS = 256 * 1024
 """The maximum length of a configuration file. The longest real ones are a tenth of this."""
@@ -97,6 +98,28 @@ class ImportResult:
         """Return the objects as YAML. They must not contain messages, because the dumper rejects a coded string."""
         body = yaml.dump_all(self.objects, Dumper=_PlainDumper, sort_keys=False, default_flow_style=None, width=110)
         return body if self.objects else ""
+
+
+def too_large_error(limit: int) -> Refused:
+    """Return the error for an input of more than ``limit`` bytes."""
+    return Refused(
+        msg(
+            "importer.too_large",
+            "larger than {limit} MiB; import only the configuration, without logs or status",
+            limit=limit >> 20,
+        )
+    )
+
+
+def too_many_entries_error(limit: int) -> Refused:
+    """Return the error for an input that has more entries than any real configuration."""
+    return Refused(
+        msg(
+            "importer.too_many_entries",
+            "the file has more than {limit} entries; import only the configuration, without logs or status",
+            limit=limit,
+        )
+    )
 
 
 def to_dns_label(text: str, default: str) -> str:

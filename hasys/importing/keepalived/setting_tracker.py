@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Iterator, Sequence
 
@@ -9,6 +10,8 @@ from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.model.coded_messages import msg
 
+MAX_EXPLAINED_SETTINGS = 1000
+"""Further unused settings get no individual reason. Finding one is slow, and an included log has many lines."""
 _SECONDS_PATTERN = re.compile(r"\d{1,9}(\.\d{1,6})?", re.ASCII)
 
 
@@ -129,11 +132,14 @@ class SettingTracker:
 
     def untranslated(self) -> Iterator[tuple[int, str, str]]:
         """Yield the line number, text and reason of each setting that was not translated."""
+        explained = itertools.count(1)
         for entry in _walk(self.entries):
             if entry in self._skip_reasons:
                 yield entry.line, self._display_text(entry), self._skip_reasons[entry]
             elif entry not in self._used and not self._is_shown_as_prefix(entry):
-                yield entry.line, self._display_text(entry), self._unused_reason(entry)
+                is_explained = next(explained) <= MAX_EXPLAINED_SETTINGS
+                reason = self._unused_reason(entry) if is_explained else msg("keepalived.not_used", "not used")
+                yield entry.line, self._display_text(entry), reason
 
     def _is_heading(self, entry: ConfigEntry) -> bool:
         """Return whether ``entry`` is a block without arguments, whose name is shown with each setting in it."""

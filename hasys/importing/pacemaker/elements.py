@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from xml.parsers import expat
 
+from hasys.importing.result import too_many_entries_error
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
 MAX_DEPTH = 64
 """The deepest nesting of elements that is accepted. A real CIB stays below 15."""
+MAX_ELEMENTS = 300_000
+"""Bounds the memory that the tree takes. A real CIB of the largest accepted size has fewer."""
 
 
 @dataclass(slots=True, eq=False)
@@ -49,7 +53,7 @@ def parse_xml(text: str, first_line: int = 1) -> Element:
     body = text.lstrip("\ufeff \t\r\n")
     offset = first_line - 1 + text.count("\n", 0, len(text) - len(body))
     parser = expat.ParserCreate("utf-8")
-    stack = [Element("", 0)]
+    stack, numbers = [Element("", 0)], itertools.count(1)
 
     def refuse(line: int, reason: str) -> Refused:
         return Refused(
@@ -59,6 +63,8 @@ def parse_xml(text: str, first_line: int = 1) -> Element:
         )
 
     def on_start(tag: str, attributes: dict[str, str]) -> None:
+        if next(numbers) > MAX_ELEMENTS:
+            raise too_many_entries_error(MAX_ELEMENTS)
         if len(stack) > MAX_DEPTH:
             raise refuse(
                 parser.CurrentLineNumber, msg("pacemaker_import.xml_too_deep", "the elements are nested too deeply")

@@ -13,12 +13,15 @@ from dataclasses import dataclass
 import yaml
 
 from hasys.api.schema.yaml_tree import stray_character_hint
+from hasys.importing.result import too_many_entries_error
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
 Key = tuple[str, ...]
 MAX_VALUES = 20_000
 """The limit on the number of values after aliases are expanded."""
+MAX_KEYS = 2000
+"""The limit on the number of keys in a file. Patroni and PostgreSQL together have about 600 settings."""
 _MAX_DEPTH = 20
 _MERGE_TAG, _NULL_TAG = "tag:yaml.org,2002:merge", "tag:yaml.org,2002:null"
 _TEMPLATE = re.compile(r"^[^#\n]*(\{\{|\{%|<%)", re.MULTILINE)
@@ -36,7 +39,15 @@ class Setting:
 
 
 class _ShallowLoader(yaml.SafeLoader):
-    """A loader that limits the nesting of brackets, for which PyYAML needs quadratic time."""
+    """A loader that limits the number of keys, and the nesting of brackets, for which PyYAML needs quadratic time."""
+
+    _key_count = 0
+
+    def fetch_value(self) -> None:
+        self._key_count += 1
+        if self._key_count > MAX_KEYS:
+            raise too_many_entries_error(MAX_KEYS)
+        super().fetch_value()
 
     def fetch_flow_collection_start(self, token_class: type) -> None:
         if self.flow_level >= _MAX_DEPTH:

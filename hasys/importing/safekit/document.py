@@ -117,6 +117,7 @@ def has_macro(value: str) -> bool:
 def _parse_xml(text: str) -> Element:
     parser = expat.ParserCreate()
     stack = [Element("", 0, {})]
+    texts: dict[Element, list[str]] = {}
 
     def start(tag: str, attributes: dict[str, str]) -> None:
         if len(stack) > _MAX_DEPTH:
@@ -127,7 +128,7 @@ def _parse_xml(text: str) -> Element:
 
     def add_text(data: str) -> None:
         stack[-1].text_line = stack[-1].text_line or parser.CurrentLineNumber
-        stack[-1].text += data
+        texts.setdefault(stack[-1], []).append(data)
 
     def refuse_entity(*declaration: object) -> None:
         raise _invalid_xml(parser.CurrentLineNumber)  # Entities can expand to any size, or name other files.
@@ -139,6 +140,8 @@ def _parse_xml(text: str) -> Element:
         parser.Parse(re.sub(r"\A(\s*)<\?xml[^>\n]*\?>", r"\1", text).encode("utf-8", "replace"), True)
     except expat.ExpatError as error:
         raise _invalid_xml(error.lineno) from None
+    for element, parts in texts.items():
+        element.text = "".join(parts)
     return stack[0].children[0]
 
 

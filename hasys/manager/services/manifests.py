@@ -95,7 +95,10 @@ def _render_manifest(originals: Iterable[objects.Object]) -> pb.Manifest:
 def _translate_imported_config(request: pb.TranslateRequest) -> ImportResult:
     """Translate the text. The result has no objects if nothing of the service could be imported."""
     text, nodes = request.text, request.nodes
-    products = detection.detect_text(text) or [request.product]
+    products = detection.detect_text(text)
+    if not products and (reason := detection.explain_unsupported_format(text)):
+        raise Refused(reason)
+    products = products or [request.product]
     match products[0] if len(products) == 1 else request.product if request.product in products else "":
         case "keepalived":
             result = keepalived.translate(text, nodes)

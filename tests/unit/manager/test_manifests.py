@@ -97,6 +97,12 @@ async def test_text_of_an_unknown_product_is_refused() -> None:
         await Manifests().translate(pb.TranslateRequest(text="hello", nodes=["n1"]), REQUESTER)
 
 
+async def test_translation_explains_an_oversized_file_and_a_related_format() -> None:
+    for text, code in (("#" * 300_000, "manager_api.import_too_large"), ("n1 IPaddr::192.0.2.9", "importer.heartbeat")):
+        with pytest.raises(Refused, match=pattern(code)):
+            await Manifests().translate(pb.TranslateRequest(text=text, nodes=["n1"]), REQUESTER)
+
+
 async def test_translation_is_refused_when_nodes_are_missing_or_invalid() -> None:
     with pytest.raises(Refused, match=pattern("manager_api.nodes_missing")):
         await Manifests().translate(pb.TranslateRequest(product="keepalived"), REQUESTER)

@@ -17,11 +17,19 @@ import type { Cluster } from '../../state/snapshot'
 import { CreatedGroups } from './CreatedGroups'
 
 const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)', fontSize: 13 } }
+/** No larger file fits the manager's limit in any encoding, and a large text area would freeze the page. */
+const MAX_FILE_BYTES = 1 << 20
 
 /** Import another product's configuration, and show the resulting manifests and what remains to be filled in. */
 export function ImportForm({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const [text, setText] = useState('')
+  const [isTooLarge, setTooLarge] = useState(false)
+  const enter = (value: string, size = value.length) => {
+    setTooLarge(size > MAX_FILE_BYTES)
+    setText(size > MAX_FILE_BYTES ? '' : value)
+  }
+  const upload = async (file: File) => enter(await file.slice(0, MAX_FILE_BYTES).text(), file.size)
   const [nodes, setNodes] = useState(getEligibleNodes(cluster))
   const names = useGroupNames(cluster, 'ha-group')
   const { describeFault } = useFaultTexts()
@@ -52,7 +60,7 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
       <Panel
         title={t('new.file')}
         aside={
-          <FileButton onChange={(file) => file?.text().then(setText)}>
+          <FileButton onChange={(file) => file && upload(file)}>
             {(props) => (
               <Button {...props} size="compact-sm" variant="light">
                 {t('new.upload')}
@@ -66,7 +74,8 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
             aria-label={t('new.file')}
             description={t('new.fileHint')}
             value={text}
-            onChange={(event) => setText(event.currentTarget.value)}
+            onChange={(event) => enter(event.currentTarget.value)}
+            error={isTooLarge && t('new.fileTooLarge')}
             autosize
             minRows={6}
             maxRows={16}
