@@ -10,7 +10,7 @@ from hasys.api.schema.string_formats import check_label
 from hasys.cli.import_input import read_own_input
 from hasys.cli.output_translation import translate, warn
 from hasys.importing import pacemaker
-from hasys.importing.pacemaker.installed_agents import read_installed_agent
+from hasys.importing.pacemaker.installed_agents import find_pacemaker_commands, read_installed_agent
 from hasys.importing.result import ImportResult, to_comment_text
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
@@ -60,7 +60,7 @@ def create_command(print_manifest: Callable[[ImportResult, str], None]) -> click
         try:
             result = pacemaker.translate(
                 source.text, nodes, renamed=renamed, include_inactive=include_inactive,
-                read_agent=read_installed_agent,
+                read_agent=read_installed_agent, find_commands=find_pacemaker_commands,
             )  # fmt: skip
         except Refused as error:
             raise Refused(concat(source.name, ": ", error)) from None

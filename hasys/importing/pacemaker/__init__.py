@@ -10,14 +10,25 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from hasys.importing.pacemaker.agent_source import AgentReader, drop_unread_parameters
+from hasys.importing.pacemaker.agent_source import (
+    AgentReader,
+    CommandFinder,
+    drop_unread_parameters,
+    report_pacemaker_commands,
+)
 from hasys.importing.pacemaker.crm_syntax import has_statement, parse_crm
 from hasys.importing.pacemaker.elements import parse_xml
 from hasys.importing.pacemaker.fencing import is_fence_device, write_fencing
 from hasys.importing.pacemaker.groups import write_groups
 from hasys.importing.pacemaker.leftovers import report_leftovers
 from hasys.importing.pacemaker.location import LocationEvaluator, Sensor, is_sensor, read_sensor
-from hasys.importing.pacemaker.members import Member, build_member, check_is_active, find_confined_clones
+from hasys.importing.pacemaker.members import (
+    Member,
+    avoid_standby_nodes,
+    build_member,
+    check_is_active,
+    find_confined_clones,
+)
 from hasys.importing.pacemaker.model import Configuration, Resource
 from hasys.importing.pacemaker.nodes import resolve_nodes
 from hasys.importing.pacemaker.plan import plan_groups
@@ -66,12 +77,14 @@ def translate(
     renamed: Mapping[str, str] | None = None,
     include_inactive: bool = False,
     read_agent: AgentReader = lambda agent: None,
+    find_commands: CommandFinder = lambda agent: (),
 ) -> PacemakerImport:
     """Translate a configuration in either syntax into manifests.
 
     ``nodes`` are the names of the nodes in hasys, by default those in the file. ``renamed`` maps names in Pacemaker to
     names in hasys. With ``include_inactive``, stopped and unmanaged resources are imported like the others. With
-    ``read_agent``, such as that in ``installed_agents``, the parameters that an agent never reads are left out.
+    ``read_agent``, such as that in ``installed_agents``, the parameters that an agent never reads are left out. With
+    ``find_commands``, an agent that calls the commands of Pacemaker is reported.
 
     Raise ``Refused`` if the input is not a configuration or its nodes are unknown. Anything else that cannot be
     translated is listed in ``omissions``.
@@ -88,11 +101,12 @@ def translate(
     config = read_configuration(root, result)
     resolve_nodes(config, [node.partition("=")[0] for node in nodes], renamed or {}, result)
     refused: dict[Resource, Unsupported] = {}
-    sensors = _read_sensors(config, refused, result)
+    sensors = _read_sensors(config, refused, include_inactive, result)
     locations = LocationEvaluator(config, {sensor.attribute: sensor for sensor in sensors})
     members = _build_members(config, locations, refused, include_inactive, result)
     for member in members.values():
         drop_unread_parameters(member.primitive, member.translation, read_agent)
+        report_pacemaker_commands(member.primitive, member.translation, find_commands)
     write_groups(plan_groups(config, members, refused, result), result)
     write_fencing(config, locations, result)
     for primitive, error in refused.items():
@@ -111,10 +125,14 @@ def _is_xml(text: str) -> bool:
     return text.lstrip("\ufeff \t\r\n").startswith("<")
 
 
-def _read_sensors(config: Configuration, refused: dict[Resource, Unsupported], result: PacemakerImport) -> list[Sensor]:
+def _read_sensors(
+    config: Configuration, refused: dict[Resource, Unsupported], include_inactive: bool, result: PacemakerImport
+) -> list[Sensor]:
     sensors = []
     for primitive in filter(is_sensor, config.primitives()):
         try:
+            if not include_inactive:
+                check_is_active(config, primitive)
             sensors.append(read_sensor(primitive, result))
         except Unsupported as error:
             refused[primitive] = error
@@ -142,6 +160,8 @@ def _build_members(
                 )
                 result.record_behavior_difference(text, primitive.line)
             member = build_member(config, primitive, locations, result, is_confined=primitive.clone in confined)
+            if not include_inactive:
+                avoid_standby_nodes(config, member, result)
             _claim(member, claims)
             members[primitive] = member
         except Unsupported as error:

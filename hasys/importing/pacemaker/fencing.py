@@ -60,6 +60,9 @@ def write_fencing(config: Configuration, locations: LocationEvaluator, result: P
         for level in config.fencing_levels:
             result.omit(level.line, "fencing-level", reason, Severity.HARMLESS)
         return
+    for name in ("stonith-watchdog-timeout", "fencing-watchdog-timeout"):
+        if (watchdog := config.properties.use(name)) and parse_seconds(watchdog.value) != 0:
+            result.omit(watchdog.line, f"property {name}", _unsupported_agent("SBD"), Severity.FENCING)
     devices: dict[str, _Device] = {}
     for primitive in primitives:
         try:
@@ -106,13 +109,7 @@ def _read_device(
         text = msg("pacemaker_import.glue_ipmi", "external/ipmi is replaced by fence_ipmilan; install fence-agents")
         result.record_behavior_difference(text, primitive.line)
     if not agent.startswith("fence_") or agent in _NOT_POWER or config.meta_value(primitive, "provides") == "unfencing":
-        raise Unsupported(
-            msg(
-                "pacemaker_import.unsupported_fence_agent",
-                "hasys cannot fence with {agent}; use a power device from fence-agents, or a watchdog",
-                agent=agent,
-            )
-        )
+        raise Unsupported(_unsupported_agent(agent))
     outlet_option = _take_outlet_option(agent, options)
     targets = _take_targets(config, hosts, options, has_outlets=bool(outlet_option))
     for name in ("action", "pcmk_reboot_action", "pcmk_off_action"):
@@ -136,6 +133,14 @@ def _read_device(
     runners = list(locations.evaluate(primitive, result).scores)
     timeout = max(filter(None, timeouts), default=None)
     return _Device(primitive, agent, targets, options, secrets, outlet_option, timeout, is_off, runners)
+
+
+def _unsupported_agent(agent: str) -> str:
+    return msg(
+        "pacemaker_import.unsupported_fence_agent",
+        "hasys cannot fence with {agent}; use a power device from fence-agents, or a watchdog",
+        agent=agent,
+    )
 
 
 def _take_outlet_option(agent: str, options: dict[str, str]) -> str:

@@ -9,7 +9,8 @@ from typing import Any
 
 from hasys.importing.pacemaker.members import Member, Mode
 from hasys.importing.pacemaker.plan import PlannedGroup, reachable
-from hasys.importing.pacemaker.report import PacemakerImport, Target
+from hasys.importing.pacemaker.reader import no_equivalent
+from hasys.importing.pacemaker.report import PacemakerImport, Severity, Target
 from hasys.importing.pacemaker.resources import merge_volume
 from hasys.importing.pacemaker.values import INFINITY, PROMOTED, add_scores, format_seconds
 from hasys.importing.result import to_dns_label
@@ -180,6 +181,8 @@ class _GroupWriter:
                     "a colocation with a clone becomes a monitor; if the clone runs nowhere, the group keeps running",
                 )
             )
+        for name in gates[_MAX_GATES:]:
+            self._result.omit(self._line, name, no_equivalent(), Severity.CONSTRAINT)
         return monitors, gates[:_MAX_GATES]
 
     def _group_spec(self, gates: list[str]) -> dict[str, Any]:
@@ -191,7 +194,12 @@ class _GroupWriter:
             spec |= self._farm_settings()
         else:
             scores = {node: add_scores(item.placement.scores[node] for item in group.members) for node in group.nodes}
+            manual = [node for node in scores if any(node in item.placement.unpromotable for item in group.members)]
+            scores = {node: score for node, score in scores.items() if node not in manual}
             spec["nodes"] = self._ranked_nodes(scores | self._first_primary(scores))
+            spec["nodes"] += [
+                {"name": self._result.nodes[node], "priority": 0, "takeover": "Manual"} for node in manual
+            ]
             failover |= self._failback(scores)
         if (seconds := self._stop_seconds() + _STOP_MARGIN_SECONDS) > _DEFAULT_STOP_SECONDS:
             failover["stopTimeout"] = format_seconds(min(3600, seconds))
@@ -247,13 +255,10 @@ class _GroupWriter:
 
     def _ranked_nodes(self, scores: dict[str, int]) -> list[dict[str, Any]]:
         ranks = sorted(set(scores.values()))
-        nodes = []
-        for node in sorted(scores, key=lambda node: -scores[node]):
-            entry = {"name": self._result.nodes[node], "priority": min(1000, 50 + 50 * ranks.index(scores[node]))}
-            if any(node in member.placement.unpromotable for member in self._group.members):
-                entry |= {"priority": 0, "takeover": "Manual"}
-            nodes.append(entry)
-        return nodes
+        return [
+            {"name": self._result.nodes[node], "priority": min(1000, 50 + 50 * ranks.index(scores[node]))}
+            for node in sorted(scores, key=lambda node: -scores[node])
+        ]
 
     def _failback(self, scores: dict[str, int]) -> dict[str, Any]:
         """Return the failback policy. Pacemaker fails back if the preference outweighs the stickiness."""

@@ -6,7 +6,7 @@ from hasys.importing.pacemaker.model import Configuration, Settings
 from hasys.importing.pacemaker.reader import no_equivalent
 from hasys.importing.pacemaker.report import PacemakerImport, Severity
 from hasys.importing.pacemaker.resources import depends_on_rule
-from hasys.importing.pacemaker.values import parse_boolean
+from hasys.importing.pacemaker.values import parse_boolean, parse_seconds
 from hasys.model.coded_messages import msg
 
 _INTERNAL = frozenset(
@@ -28,6 +28,8 @@ _DEFAULTS = {
     "priority": "0",
 }  # fmt: skip
 """Pacemaker's default of each setting for which hasys behaves like that default."""
+_DECISIVE = ("clone-min", "maintenance", "node-health-strategy", "shutdown-lock", "start-delay")
+"""The settings that decide what runs where, unless they are off."""
 
 
 def report_leftovers(config: Configuration, result: PacemakerImport) -> None:
@@ -72,7 +74,7 @@ def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
 
 def _report(settings: Settings, owner: str, result: PacemakerImport, *, is_label: bool = False) -> None:
     for line in settings.conditional_lines:
-        result.omit(line, owner, depends_on_rule())
+        result.omit(line, owner, depends_on_rule(), Severity.CONSTRAINT)
     for name, setting in settings.unused():
         value = setting.value.lower()
         value = "false" if value in ("off", "no") else "true" if value in ("on", "yes") else value
@@ -85,4 +87,6 @@ def _report(settings: Settings, owner: str, result: PacemakerImport, *, is_label
             )
         elif name in _INTERNAL or _DEFAULTS.get(name) == value or is_label:
             reason, severity = msg("pacemaker_import.not_needed", "is not needed in hasys"), Severity.HARMLESS
+        if name in _DECISIVE and parse_boolean(value, True) and value not in ("", "none") and parse_seconds(value) != 0:
+            severity = Severity.CONSTRAINT
         result.omit(setting.line, f"{owner} {name}", reason, severity)

@@ -56,7 +56,9 @@ class Placement:
     scores: dict[str, int] = field(default_factory=dict)
     """The score of each node that may run the primitive, by its name in Pacemaker."""
     unpromotable: set[str] = field(default_factory=set)
-    """The nodes that may run an instance, but must not promote it."""
+    """The nodes that the group must not move to by itself: they must not be promoted, or are in standby."""
+    avoided: set[str] = field(default_factory=set)
+    """The nodes that are not in ``scores`` because of a finite negative score."""
     monitors: list[tuple[Sensor, dict[str, Any]]] = field(default_factory=list)
 
 
@@ -89,7 +91,8 @@ def read_sensor(primitive: Resource, report: PacemakerImport) -> Sensor:
     check_spec("Monitor", sensor.checks[-1])
     for name, setting in parameters_of(primitive).items():
         if name not in _SENSOR_PARAMETERS:
-            report.omit(setting.line, f"{primitive.id} {name}", no_equivalent())
+            severity = Severity.CONSTRAINT if name == "failure_score" else Severity.SETTING
+            report.omit(setting.line, f"{primitive.id} {name}", no_equivalent(), severity)
     return sensor
 
 
@@ -155,6 +158,8 @@ class LocationEvaluator:
                 placement.scores[node] = max(0, add_scores([*found, *promoted[node]]))
                 if add_scores(promoted[node]) == -INFINITY:
                     placement.unpromotable.add(node)
+            elif -INFINITY < add_scores(found) < 0:
+                placement.avoided.add(node)
         return placement
 
     def report_unused(self, primitive: Resource, report: PacemakerImport) -> None:
@@ -214,7 +219,8 @@ class LocationEvaluator:
             )
         elif is_ban and not location.id.startswith("cli-"):
             raise Unsupported(unsupported_constraint(location.id, rule.line))
-        report.omit(rule.line, location.id, reason, Severity.CONSTRAINT if is_ban else Severity.SETTING)
+        is_expiring_move = not is_ban and location.id.startswith("cli-")
+        report.omit(rule.line, location.id, reason, Severity.SETTING if is_expiring_move else Severity.CONSTRAINT)
         return {}
 
 

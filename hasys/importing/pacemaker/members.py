@@ -25,7 +25,8 @@ _NEED_PACEMAKER = frozenset(
     {"controld", "o2cb", "clvm", "clvmd", "lvmlockd", "cmirrord", "remote", "ClusterMon", "SysInfo", "HealthCPU",
      "HealthIOWait", "HealthSMART", "NodeUtilization", "attribute", "ifspeed", "ovsmonitor", "storage-mon",
      "azure-events", "azure-events-az", "corosync-qnetd", "booth-site", "rabbitmq-cluster", "SAPHanaTopology",
-     "SAPHana", "SAPHanaController", "SAPHanaFilesystem",
+     "SAPHana", "SAPHanaController", "SAPHanaFilesystem", "rabbitmq-server-ha",
+     "openstack-cinder-volume", "openstack-floating-ip", "openstack-virtual-ip",
      "openstack-info", "lxd-info", "machine-info", "ganesha_grace", "ganesha_mon", "NovaEvacuate"}
 )  # fmt: skip
 """The OCF agents that are useless, or cannot work, without Corosync or the daemons of Pacemaker."""
@@ -66,13 +67,43 @@ def check_is_active(config: Configuration, primitive: Resource) -> None:
         "maintenance=true": in_maintenance,
     }
     for cause in (cause for cause, applies in causes.items() if applies):
-        reason = msg(
-            "pacemaker_import.inactive",
-            "has {setting}, but hasys would start and manage it; to accept that, use --include-inactive",
-            setting=cause,
-        )
         is_running = cause in ("is-managed=false", "maintenance=true", f"target-role={UNPROMOTED}")
-        raise Unsupported(reason, Severity.RESOURCE if is_running else Severity.STOPPED)
+        raise Unsupported(_inactive(cause), Severity.RESOURCE if is_running else Severity.STOPPED)
+
+
+def _inactive(setting: str) -> str:
+    return msg(
+        "pacemaker_import.inactive",
+        "has {setting}, but hasys would start and manage it; to accept that, use --include-inactive",
+        setting=setting,
+    )
+
+
+def avoid_standby_nodes(config: Configuration, member: Member, result: PacemakerImport) -> None:
+    """Keep a member from starting on the nodes in standby. Raise ``Unsupported`` if it has no other node."""
+    placement = member.placement
+    for node in (node for node in config.nodes if node.name in placement.scores and _is_standby(node, result.status)):
+        node.attributes.use("standby")
+        text = msg(
+            "pacemaker_import.standby_node",
+            "{node} is in standby, so no group will fail over to it; end the standby first, or later remove its "
+            "'takeover: Manual' and add it to the farms with 'hasys edit group'",
+            node=result.nodes[node.name],
+        )
+        member.report.record_behavior_difference(text, node.line)
+        if member.mode is Mode.CLONED:
+            del placement.scores[node.name]
+            continue
+        placement.unpromotable.add(node.name)
+        if member.mode is Mode.PROMOTABLE:
+            reason = msg(
+                "pacemaker_import.standby_instance",
+                "hasys runs an unpromoted instance on {node}, which is in standby; end the standby, or ban it there",
+                node=result.nodes[node.name],
+            )
+            member.report.omit(node.line, member.primitive.id, reason, Severity.CONSTRAINT)
+    if not placement.scores.keys() - placement.unpromotable:
+        raise Unsupported(_inactive("standby=on"), Severity.STOPPED)
 
 
 def find_confined_clones(config: Configuration) -> set[Resource]:
@@ -215,7 +246,7 @@ def _check_instances(
         report.omit(clone.line, f"{clone.id} globally-unique", reason, Severity.CONSTRAINT)
     elif is_unique:
         raise Unsupported(msg("pacemaker_import.unique_clone", "hasys has no globally unique clones"))
-    active = [node.name for node in config.nodes if not _is_standby(node)]
+    active = [node.name for node in config.nodes if not _is_standby(node, status)]
     for candidates in (
         (status.nodes_of(primitive.id) if status else [], active) if 0 < count < node_count and per_node else ()
     ):
@@ -240,5 +271,7 @@ def _check_instances(
         )
 
 
-def _is_standby(node: Node) -> bool:
-    return "standby" in node.attributes.pairs and parse_boolean(node.attributes.pairs["standby"].value, False)
+def _is_standby(node: Node, status: ClusterStatus | None) -> bool:
+    permanent = node.attributes.pairs.get("standby")
+    transient = status.attributes.get(node.name, {}).get("standby", "") if status else ""
+    return parse_boolean(transient or (permanent.value if permanent else ""), False)

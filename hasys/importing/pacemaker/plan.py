@@ -102,6 +102,8 @@ def _links(config: Configuration, known: set[Resource], result: PacemakerImport)
         ]
         for primary, dependent in itertools.pairwise(leaf for leaf in group.leaves() if leaf in known):
             yield from (Link(dependent, primary, relation) for relation in implied)
+            if (critical := config.meta(dependent, "critical")) and not parse_boolean(critical.value, True):
+                result.omit(critical.line, f"{dependent.id} critical", no_equivalent(), Severity.CONSTRAINT)
     for relation in _bypass_unknown(config.relations, known):
         dependents, primaries = relation.dependent.leaves(), relation.primary.leaves()
         pairs = [
@@ -233,6 +235,16 @@ class _Attempt:
     def _choose_nodes(self, group: PlannedGroup) -> None:
         first, *others = (member.placement.scores for member in group.members)
         group.nodes = [node for node in first if all(node in scores for scores in others)]
+        preferred = {node for scores in (first, *others) for node, score in scores.items() if score > 0}
+        for member in group.members:
+            for node in sorted(member.placement.avoided & preferred):
+                reason = msg(
+                    "pacemaker_import.opposing_scores",
+                    "its negative score excludes {node}, but in Pacemaker a resource that runs with it may outweigh "
+                    "that; use -INFINITY, or remove the score",
+                    node=node,
+                )
+                self.report.omit(member.primitive.line, member.primitive.id, reason, Severity.CONSTRAINT)
         if not set(group.nodes).difference(*(member.placement.unpromotable for member in group.members)):
             reason = msg(
                 "pacemaker_import.no_common_node", "has no node in common with the resources that it must run with"
@@ -374,7 +386,7 @@ class _Attempt:
     def _restrict_nodes(self, link: Link) -> None:
         group = self._group_of[link.dependent]
         group.nodes = [node for node in group.nodes if node in self._group_of[link.primary].nodes]
-        if not group.nodes:
+        if not set(group.nodes).difference(*(member.placement.unpromotable for member in group.members)):
             self._give_up(link)
 
     def _add_rule(self, link: Link, rule: str) -> None:

@@ -34,6 +34,12 @@ _META_OF_PRIMITIVE = (
     "globally-unique|(clone|master|promoted)(-node)?-max"
 )
 _META_OF_CONTAINER = f"{_META_OF_PRIMITIVE}|notify|ordered|collocated|interleave|priority|promotable"
+_CONSTRAINT_ATTRIBUTES = frozenset(
+    {"id", "description", "score", "rsc", "rsc-pattern", "role", "node", "resource-discovery", "with-rsc", "rsc-role",
+     "with-rsc-role", "node-attribute", "influence", "first", "then", "first-action", "then-action", "kind",
+     "symmetrical", "require-all"}
+)  # fmt: skip
+"""The attributes whose meaning the importer knows. Any other one could restrict the resources of its constraint."""
 _SET_TAGS = ("instance_attributes", "meta_attributes", "operations")
 _SECTIONS = ("crm_config", "rsc_defaults", "op_defaults", "nodes", "resources", "constraints", "tags", "unreadable",
              "fencing-topology")  # fmt: skip
@@ -162,7 +168,9 @@ class _Reader:
     def _report_other_children(self, element: Element, known: tuple[str, ...]) -> None:
         for child in element.children:
             if child.tag not in known and (child.children or child.tag != "utilization"):
-                self._report_unknown(child)
+                strategy = self._config.properties.pairs.get("placement-strategy")
+                is_limit = child.tag == "utilization" and strategy is not None and strategy.value != "default"
+                self._report_unknown(child, Severity.CONSTRAINT if is_limit else Severity.SETTING)
 
     def _read_resource(self, element: Element, parent: Resource | None) -> None:
         resource = Resource(element.get("id"), element.tag, element.line, parent)
@@ -265,7 +273,8 @@ class _Reader:
         subjects = [item for name in names for item in self._named(name, element.line)]
         subjects += [item for resource_set in sets for item in self._members(resource_set)]
         score = parse_score(element.get("score", "INFINITY"))
-        if element.find_all("lifetime") or score is None or any(self._resolve(item) is None for item in sets):
+        is_unknown = element.find_all("lifetime") or element.attributes.keys() - _CONSTRAINT_ATTRIBUTES
+        if is_unknown or score is None or any(self._resolve(item) is None for item in sets):
             self._refuse_constraint(element, subjects)
         elif element.tag == "rsc_location":
             self._read_location(element, subjects, score)
@@ -274,7 +283,7 @@ class _Reader:
         elif element.tag == "rsc_colocation" and (sets or (names and element.get("with-rsc"))):
             self._add_relations(self._colocations(element, score if "score" in element.attributes else 0))
         elif element.tag == "rsc_order" and "Serialize" in (item.get("kind") for item in (element, *sets)):
-            self._refuse_constraint(element, subjects, is_mandatory=False)
+            self._report_unknown(element, Severity.CONSTRAINT)
         elif element.tag == "rsc_order" and (sets or (names and element.get("first"))):
             self._add_relations(self._orders(element, score))
         else:

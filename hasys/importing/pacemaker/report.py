@@ -22,7 +22,7 @@ class Severity(enum.Enum):
     SETTING = "setting"
     """The effect of a setting or a preference. Every resource still runs under its mandatory constraints."""
     CONSTRAINT = "constraint"
-    """A mandatory constraint, or a statement that could not be read and might be one."""
+    """A mandatory constraint, a setting that decides what runs where, or an unreadable statement that might be one."""
     FENCING = "fencing"
     """A fence device."""
     STOPPED = "stopped"

@@ -13,7 +13,14 @@ from hasys.api.schema.manifest import InvalidManifest, load
 from hasys.importing.pacemaker.model import Configuration, Operation, Resource, Setting
 from hasys.importing.pacemaker.reader import no_equivalent
 from hasys.importing.pacemaker.report import PacemakerImport, Severity, Unsupported
-from hasys.importing.pacemaker.values import PROMOTED, format_seconds, parse_role, parse_score, parse_seconds
+from hasys.importing.pacemaker.values import (
+    PROMOTED,
+    format_seconds,
+    parse_boolean,
+    parse_role,
+    parse_score,
+    parse_seconds,
+)
 from hasys.importing.result import to_dns_label
 from hasys.model.coded_messages import concat, msg
 
@@ -235,7 +242,16 @@ class _Translator:
             del parameters[name]
             reason = msg("pacemaker_import.unreadable_parameter", "is not a name that an agent can read as a parameter")
             self._omit(self._parameters[name].line, name, reason)
+        for name in ("destination", "metric", "table") if self._primitive.type == "IPsrcaddr" else ():
+            if parameters.get(name, "") not in ("", "0.0.0.0/0", "main"):
+                reason = msg(
+                    "pacemaker_import.source_route",
+                    "a fence removes the address before the agent stops, and the kernel then deletes such a route",
+                )
+                self._omit(self._parameters[name].line, name, reason, Severity.CONSTRAINT)
         self._parameters = {}
+        if (migration := self._config.meta(self._primitive, "allow-migrate")) and parse_boolean(migration.value, False):
+            self._omit(migration.line, "allow-migrate", no_equivalent(), Severity.CONSTRAINT)
         actions = ("start", "stop", "monitor", *(("promote", "demote", "notify") if self._is_promotable else ()))
         spec: dict[str, Any] = {"agent": self._primitive.agent, "instance": self._primitive.id}
         spec |= {"promotable": True} if self._is_promotable else {}
@@ -345,7 +361,7 @@ class _Translator:
     def _report_rest(self, kind: str) -> None:
         """Report the parameters and the settings of operations that the spec does not reflect."""
         for name, setting in self._parameters.items():
-            is_harmless = kind != "VirtualIP" or name != "iflabel"
+            is_harmless = kind != "VirtualIP" or name not in ("iflabel", "broadcast")
             self._omit(setting.line, name, no_equivalent(), Severity.HARMLESS if is_harmless else Severity.SETTING)
         actions = ("start", "stop", "monitor", "promote", "demote", "notify")
         for action in actions[: 6 if self._is_promotable else 3]:
@@ -363,9 +379,9 @@ class _Translator:
         for operation in self._operations:
             label = f"op {operation.name}"
             if operation.name == "monitor" and operation is not self._operation("monitor"):
-                self._omit(
-                    operation.line, label, msg("pacemaker_import.one_monitor", "a resource has only one monitor")
-                )
+                reason = msg("pacemaker_import.one_monitor", "a resource has only one monitor")
+                is_deeper = _check_level(operation) > _check_level(self._monitor)
+                self._omit(operation.line, label, reason, Severity.CONSTRAINT if is_deeper else Severity.SETTING)
             elif operation.name not in actions or operation is not self._operation(operation.name):
                 self._omit(operation.line, label, no_equivalent(), Severity.HARMLESS)
             else:
@@ -374,7 +390,9 @@ class _Translator:
                     self._omit(line, label, depends_on_rule())
                 for name, setting in operation.settings.unused():
                     is_harmless = name in ("record-pending", "depth") or parse_seconds(setting.value) == 0
-                    severity = Severity.HARMLESS if is_harmless else Severity.SETTING
+                    # Without its delay, a monitor could restart a slow service before it is ready.
+                    severity = Severity.CONSTRAINT if name == "start-delay" else Severity.SETTING
+                    severity = Severity.HARMLESS if is_harmless else severity
                     self._omit(setting.line, f"{label} {name}", no_equivalent(), severity)
 
     def _report_on_fail(self, action: str) -> None:
@@ -397,7 +415,14 @@ class _Translator:
                 "pacemaker_import.on_fail_other",
                 "hasys restarts a failed resource and then fails over; see failover.mode and 'hasys maintenance'",
             )
-        self._omit(setting.line, f"{action} on-fail={to_dns_label(value, '?')}", reason)
+        forbids_failover = action in ("start", "monitor", "promote") and value in ("block", "stop", "ignore")
+        severity = Severity.CONSTRAINT if forbids_failover else Severity.SETTING
+        self._omit(setting.line, f"{action} on-fail={to_dns_label(value, '?')}", reason, severity)
+
+
+def _check_level(monitor: Operation | None) -> int:
+    setting = monitor.settings.pairs.get("OCF_CHECK_LEVEL") if monitor else None
+    return (parse_score(setting.value) if setting else 0) or 0
 
 
 def invalid_value() -> str:

@@ -140,13 +140,13 @@ def test_every_setting_without_an_equivalent_is_reported_with_its_line() -> None
         "property no-quorum-policy=ignore dc-version=2 maintenance-mode=true\nalert mail /bin/mail\n"
     )
     assert specs(result)["OcfResource/a"]["onStartFailure"] == "Continue"
-    assert {(item.line, item.subject) for item in result.omissions if item.severity is Severity.SETTING} == {
+    assert {(item.line, item.subject) for item in result.omissions if item.severity is not Severity.HARMLESS} == {
         (2, "a monitor on-fail=block"), (2, "a op monitor start-delay"), (3, "a op monitor"), (4, "a multiple-active"),
         (4, "a future"), (4, "utilization"), (5, "property maintenance-mode"), (6, "alert mail"),
     }  # fmt: skip
     assert omitted(result, Severity.HARMLESS) == {"property dc-version": "not_needed"}
     assert "quorum" in codes(result.notes)
-    assert result.losses == []
+    assert omitted(result).keys() == {"a monitor on-fail=block", "a op monitor start-delay", "a op monitor"}
 
 
 @pytest.mark.parametrize(
@@ -253,7 +253,7 @@ def test_parameter_that_the_installed_agent_never_reads_is_reported(
     )
     assert specs(result)["OcfResource/a"]["parameters"] == {"log": "1", "hidden": "2"}
     assert specs(result)["OcfResource/b"]["parameters"] == {"logfile": "3"}
-    assert omitted(result, Severity.SETTING) == {"a logfile": "unread_parameter"}
+    assert omitted(result, Severity.CONSTRAINT) == {"a logfile": "unread_parameter"}
 
 
 def test_unique_promotable_clone_needs_one_instance_per_node() -> None:
