@@ -34,6 +34,7 @@ from hasys.importing.pacemaker.nodes import resolve_nodes
 from hasys.importing.pacemaker.plan import plan_groups
 from hasys.importing.pacemaker.reader import read_configuration
 from hasys.importing.pacemaker.report import Omission, PacemakerImport, Severity, Target, Unsupported
+from hasys.importing.pacemaker.shell_input import extract_configuration
 from hasys.importing.pacemaker.status import ClusterStatus, read_status
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -89,6 +90,7 @@ def translate(
     Raise ``Refused`` if the input is not a configuration or its nodes are unknown. Anything else that cannot be
     translated is listed in ``omissions``.
     """
+    text = extract_configuration(text)
     if not _is_xml(text) and not has_statement(text):
         raise Refused(
             msg(

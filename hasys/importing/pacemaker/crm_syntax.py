@@ -30,6 +30,7 @@ _OPERATION_ATTRIBUTES = frozenset(
     {"interval", "timeout", "role", "on-fail", "enabled", "start-delay", "requires", "interval-origin",
      "record-pending", "description", "id"}
 )  # fmt: skip
+_DEFAULT_SET_IDS = {"property": "cib-bootstrap-options", "rsc_defaults": "rsc-options", "op_defaults": "op-options"}
 _ACTIONS = ("start", "stop", "promote", "demote")
 _BRACKETS = ("(", ")", "[", "]", "{", "}")
 
@@ -168,11 +169,14 @@ class _Statements:
         self._configuration = configuration
         self._sections: dict[str, Element] = {}
         self._members: dict[Element, list[_Word]] = {}
+        self._properties: dict[tuple[str, str], Element] = {}
         self._monitors: list[tuple[str, Element]] = []
 
     def add(self, words: list[_Word]) -> None:
         cursor = _Cursor(words)
         keyword = cursor.take()
+        if keyword == "erase" and self._sections:
+            raise _InvalidStatement
         if keyword in _SESSION_COMMANDS or (keyword == "cib" and cursor.peek() in ("new", "use", "commit")):
             return
         if keyword not in _PARSERS:
@@ -182,12 +186,22 @@ class _Statements:
         members = parse(cursor, element)
         if cursor:
             raise _InvalidStatement
+        if keyword in _DEFAULT_SET_IDS and not element.find_all("rule"):
+            self._replace_earlier_values(keyword, element)
         if members:
             self._members[element] = members
         if keyword == "monitor":
             self._monitors.append((element.attributes.pop("rsc"), element))
         else:
             self._section(section).children.append(element)
+
+    def _replace_earlier_values(self, keyword: str, pairs: Element) -> None:
+        """Let a statement update the set that an earlier one has created, as scripts do to enable fencing last."""
+        for pair in pairs.children:
+            key = pairs.get("id", _DEFAULT_SET_IDS[keyword]), pair.get("name") or pair.get("id-ref")
+            earlier = self._properties.setdefault(key, pair)
+            earlier.attributes.update(pair.attributes)
+            earlier.line, pair.attributes = pair.line, earlier.attributes
 
     def add_xml(self, source: str, line: int) -> None:
         element = parse_xml(source.strip().removeprefix("xml"), line)
