@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import ipaddress
-import re
-import xml.etree.ElementTree as ElementTree
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 from hasys.adoption import units
 from hasys.adoption.pacemaker import obstacles
+from hasys.adoption.pacemaker.addresses import complete_addresses
 from hasys.adoption.pacemaker.cib import MAINTENANCE, Cib, ClusterStatus
 from hasys.adoption.pacemaker.settings import Settings
 from hasys.adoption.pacemaker.tools import PacemakerTools
 from hasys.adoption.product import AdoptionPlan, Inspection
 from hasys.importing.pacemaker import translate
-from hasys.importing.pacemaker.installed_agents import read_installed_agent
+from hasys.importing.pacemaker.installed_agents import find_pacemaker_commands, read_installed_agent
 from hasys.importing.pacemaker.report import PacemakerImport
 from hasys.importing.result import ImportResult
 from hasys.model.coded_messages import msg
@@ -78,12 +76,13 @@ def inspect_cluster(inspection: Inspection, tools: PacemakerTools) -> AdoptionPl
 
     members = {name: member for member, name in names.items()}
     live = Cib(cib.to_xml())
-    _complete_addresses(live, status, inspection, members)
     _replace_init_scripts(live, {unit for machine in machines.values() for unit in machine.running})
     result = translate_cib(live, names)
     groups = {key: target.group for key, target in result.resources.items() if target.kind not in obstacles.CHECK_KINDS}
     holders = {group: members[node] for key, group in groups.items() for node in status.nodes_of(key)}
     found = list(obstacles.find_in_translation(result, status))
+    if not found:  # Only then does each group have one holder.
+        found = [*obstacles.find_moves(result, holders), *complete_addresses(result, holders, inspection)]
     if not tools.is_idle(status.coordinator):
         found.append(msg("pacemaker_adoption.busy", "Pacemaker has actions in progress; see 'crm_mon -1'"))
     settings = Settings(
@@ -102,7 +101,9 @@ def inspect_cluster(inspection: Inspection, tools: PacemakerTools) -> AdoptionPl
 def translate_cib(cib: Cib, names: dict[str, str]) -> PacemakerImport:
     """Translate a CIB. ``names`` has Pacemaker's name for each member."""
     renamed = {name: member for member, name in names.items()}
-    return translate(cib.to_xml(), renamed=renamed, read_agent=read_installed_agent)
+    return translate(
+        cib.to_xml(), renamed=renamed, read_agent=read_installed_agent, find_commands=find_pacemaker_commands
+    )
 
 
 def _describe_machines(inspection: Inspection, status: ClusterStatus) -> dict[str, _Machine]:
@@ -141,27 +142,6 @@ def _find_unit_obstacles(machines: dict[str, _Machine]) -> Iterator[str]:
                 unit=unit,
                 node=member,
             )
-
-
-def _complete_addresses(cib: Cib, status: ClusterStatus, inspection: Inspection, members: dict[str, str]) -> None:
-    """Give each address the interface and the prefix length that its agent has chosen, if the user gave none."""
-    for primitive in cib.root.iterfind("configuration/resources//primitive"):
-        attributes, nodes = primitive.find("instance_attributes"), status.nodes_of(primitive.attrib["id"])
-        if primitive.get("type") not in ("IPaddr", "IPaddr2") or attributes is None or len(nodes) != 1:
-            continue
-        given = {pair.get("name"): pair.get("value", "") for pair in primitive.iterfind("instance_attributes/nvpair")}
-        if {"nic", "cidr_netmask"} <= given.keys():
-            continue
-        try:
-            address = ipaddress.ip_address(given.get("ip", ""))
-        except ValueError:  # The translation reports this.
-            continue
-        _, output = inspection.run_on(members[nodes[0]], ["ip", "-o", "address", "show", "to", str(address)])
-        if match := re.match(r"\d+: (\S+)\s+inet6? \S+/(\d+)", output):
-            for name, value in (("nic", match[1]), ("cidr_netmask", match[2])):
-                if name not in given:
-                    pair_id = f"{primitive.attrib['id']}-live-{name}"
-                    ElementTree.SubElement(attributes, "nvpair", id=pair_id, name=name, value=value)
 
 
 def _replace_init_scripts(cib: Cib, running_units: set[str]) -> None:

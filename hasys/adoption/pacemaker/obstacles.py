@@ -96,7 +96,8 @@ def find_in_cluster(cib: Cib, status: ClusterStatus) -> Iterator[str]:
 def find_in_translation(result: PacemakerImport, status: ClusterStatus) -> Iterator[str]:
     """Yield the obstacles among the resources: those that have no translation, or do not run as translated."""
     for omission in result.omissions:
-        if omission.severity in _LOSSES:
+        is_running = omission.severity is Severity.STOPPED and status.nodes_of(omission.subject)
+        if omission.severity in _LOSSES or is_running:
             yield msg(
                 "pacemaker_adoption.not_translated",
                 "{name} would be lost ({reason}); change or delete it in Pacemaker, or use 'hasys import'",
@@ -145,4 +146,22 @@ def find_in_translation(result: PacemakerImport, status: ClusterStatus) -> Itera
                 "the resources of {group} run on different nodes ({nodes}); move them together in Pacemaker",
                 group=group,
                 nodes=", ".join(sorted(found)),
+            )
+
+
+def find_moves(result: PacemakerImport, holders: Mapping[str, str]) -> Iterator[str]:
+    """Yield an obstacle for each group that hasys would move although Pacemaker leaves it, as after a failure."""
+    for group in (obj for obj in result.objects if obj["kind"] == "Group"):
+        name, spec = group["metadata"]["name"], group["spec"]
+        priorities = {node["name"]: node["priority"] for node in spec["nodes"]}
+        holder, preferred = holders[name], spec["nodes"][0]["name"]
+        fails_back = "failback" in spec.get("failover", {})
+        if holder not in priorities or (fails_back and priorities[holder] < priorities[preferred]):
+            yield msg(
+                "pacemaker_adoption.would_fail_back",
+                "Pacemaker keeps {group} on {node}, but its location constraints would make hasys move it to "
+                "{preferred}; clear its failures ('crm_resource --cleanup'), move it, or change the constraints",
+                group=name,
+                node=holder,
+                preferred=preferred,
             )

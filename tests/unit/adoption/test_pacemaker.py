@@ -24,6 +24,7 @@ from tests.support.messages import has_message, pattern
 NAMES = {"n1": "alpha.example.com", "n2": "beta.example.com"}
 ALPHA, BETA = NAMES.values()
 AGENTS = {"ip": "ocf:heartbeat:IPaddr2", "db": "ocf:heartbeat:pgsql", "web": "systemd:web"}
+PREFER_BETA = f'<rsc_location id="l" rsc="shop" node="{BETA}" score="100"/>'
 
 
 def primitive(name: str, agent: str, **parameters: str) -> str:
@@ -56,6 +57,8 @@ class FakeCluster(PacemakerTools):
         self.node_facts = {
             member: f"name {name}\nunit corosync.service\nunit pacemaker.service\n" for member, name in NAMES.items()
         }
+        self.routes = "192.0.2.0/26 dev bond0 scope link\n"
+        """The routes of n2 to the address."""
         self.log: list[str] = []
 
     def read_cib(self) -> Cib:
@@ -125,6 +128,8 @@ class FakeCluster(PacemakerTools):
         return 0, ""
 
     def run_on(self, member: str, command: Sequence[str]) -> tuple[int, str]:
+        if "route" in command:
+            return 0, self.routes
         return 0, "3: bond0    inet 192.0.2.9/26 scope global" if command[0] == "ip" else self.node_facts[member]
 
     def plan(self) -> AdoptionPlan:
@@ -166,6 +171,22 @@ def test_plan_has_the_names_of_members_and_the_address_as_it_is_configured(clust
     plan = cluster.plan()
     assert (plan.obstacles, plan.holders, plan.nodes, cluster.log) == ([], {"shop": "n1"}, ["n1", "n2"], [])
     assert specs(plan)["ip"] == {"address": "192.0.2.9/26", "interface": "bond0"}
+
+
+def test_each_node_gets_the_interface_that_the_agent_would_choose_there(cluster: FakeCluster) -> None:
+    cluster.routes = "default via 192.0.2.1 dev wan\n192.0.0.0/16 dev wide\n192.0.2.0/26 dev ens3 proto kernel\n"
+    assert specs(cluster.plan())["ip"]["interface"] == {"n1": "bond0", "n2": "ens3"}
+
+
+def test_address_that_stays_with_its_agent_gets_no_interface(cluster: FakeCluster) -> None:
+    cluster.parameters["ip"]["lvs_support"] = "true"
+    assert specs(cluster.plan())["ip"]["parameters"] == cluster.parameters["ip"]
+
+
+def test_plan_has_no_failback_to_a_node_in_standby(cluster: FakeCluster) -> None:
+    cluster.constraints, cluster.attributes[BETA] = PREFER_BETA, {"standby": "on"}
+    plan = cluster.plan()
+    assert (plan.obstacles, "failback" in plan.result.render_objects()) == ([], False)
 
 
 def test_init_script_that_systemd_runs_becomes_its_unit(cluster: FakeCluster) -> None:
@@ -223,6 +244,8 @@ OBSTACLES: dict[str, Callable[[FakeCluster], object]] = {
     "busy": lambda c: setattr(c, "idle_at", 1),
     "unhealthy": lambda c: c.failed.add("db"),
     "split_group": lambda c: c.seen_on.update(web=[BETA]),
+    "no_interface": lambda c: setattr(c, "routes", "default via 198.51.100.1 dev eth0"),
+    "would_fail_back": lambda c: setattr(c, "constraints", PREFER_BETA),
     "init_script": lambda c: c.agents.update(web="lsb:web"),
     "cibsecret": lambda c: c.parameters["db"].update(monitor_password="lrm://"),
     "not_translated": lambda c: add_resource(c, "check", primitive("check", "nagios:check_tcp")),
@@ -330,15 +353,16 @@ def test_start_fails_if_pacemaker_would_interrupt_the_service(
 
 
 def test_start_restores_the_attributes_that_rules_test(cluster: FakeCluster) -> None:
+    cluster.other_resources = primitive("ping", "ocf:pacemaker:ping", host_list="192.0.2.1")
     cluster.constraints = (
         '<rsc_location id="l" rsc="shop"><rule id="r" score="10">'
-        '<expression id="e" attribute="fast" operation="defined"/></rule></rsc_location>'
+        '<expression id="e" attribute="pingd" operation="defined"/></rule></rsc_location>'
     )
-    cluster.attributes[ALPHA] = {"fast": "1", "fail-count-db": "2"}
+    cluster.attributes[ALPHA] = {"pingd": "1", "fail-count-db": "2"}
     step = cluster.adopt()
     cluster.attributes[ALPHA] = {}
     Pacemaker(cluster).start(step)
-    assert cluster.attributes[ALPHA] == {"fast": "1"}
+    assert cluster.attributes[ALPHA] == {"pingd": "1"}
 
 
 def test_outdated_view_is_corrected_before_pacemaker_resumes(cluster: FakeCluster) -> None:
