@@ -98,35 +98,16 @@ def is_installed() -> bool:
     return bool(database.version()) and all(map(shutil.which, ("pacemakerd", "corosync", "crm", "fence_dummy")))
 
 
-class PacemakerLab:
-    """A hasys cluster without groups, whose nodes also form a Pacemaker cluster that runs the service."""
+class PacemakerCluster:
+    """Pacemaker without resources, on the nodes of a hasys cluster."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster, self.lab = cluster, cluster.lab
         self.machines = [cluster.machine(name) for name in cluster.nodes]
-        self.disk = TwoKernelDisk(self.lab.record.data / "storage", self.machines, megabytes=256)
-        self.lab.on_close(self.disk.close)
-        self.watch = self.lab.watch([VIP], cluster.nodes)
-        self.probe = self.lab.probe(VIP)
 
-    def start(self) -> None:
-        """Start Pacemaker, and wait until it runs the service."""
-        first, programs = self.machines[0], database.PROGRAMS / database.version() / "bin"
+    def install(self) -> None:
         with ThreadPoolExecutor() as pool:
             list(pool.map(self._install, self.machines))
-        first.run("sh", "-ec", _CREATE_DATA, self.disk.device, str(programs), timeout=TIMEOUT_SECONDS)
-        text = _CONFIGURATION.format(
-            device=self.disk.device, point=MOUNT_POINT, programs=programs, data=DATA_DIR, address=VIP, secret=SECRET
-        )
-        text += "".join(_FENCE_DEVICE.format(node=name, file=self._fence_file(name)) for name in self.cluster.nodes)
-        self.wait_online()
-        programs_in_use = (
-            Program("db", frozenset({b"no environment"}), f"postgres -D {DATA_DIR}".encode()),
-            Program("web", frozenset({f"{booted.UNIT}={WEB_UNIT}".encode()})),
-        )
-        self.lab.holders.track([Disk(self.disk.device), *programs_in_use])
-        self.configure(text)
-        self.wait_running()
 
     def _install(self, machine: Machine) -> None:
         for name, text in _UNITS.items():
@@ -139,13 +120,13 @@ class PacemakerLab:
         )
         config = _COROSYNC_CONFIG.format(two_node=int(len(self.machines) == 2), nodes=nodes)
         machine.run("tee", "/etc/corosync/corosync.conf", feed=config)
-        self._fence_file(machine.name).write_text("on")
+        self.fence_file(machine.name).write_text("on")
         # Without this first CIB, a new cluster waits 20 s for a coordinator.
         machine.run("sh", "-ec", _WRITE_FIRST_CIB, feed=_FIRST_CIB)
         machine.run("mkdir", "-p", MOUNT_POINT)
         machine.run("systemctl", "enable", "--now", "corosync", "pacemaker", timeout=TIMEOUT_SECONDS)
 
-    def _fence_file(self, node: str) -> Path:
+    def fence_file(self, node: str) -> Path:
         return self.lab.record.data / f"power-of-{node}"
 
     def configure(self, text: str) -> None:
@@ -158,11 +139,6 @@ class PacemakerLab:
     def running_on(self) -> list[str]:
         """Return the nodes that have a process of Corosync or Pacemaker."""
         return [m.name for m in self.machines if m.on and (m.processes("corosync") or m.processes("pacemakerd"))]
-
-    def service_pids(self, node: str) -> list[int]:
-        """Return the main processes of the database and the web server on a node."""
-        machine = self.cluster.machine(node)
-        return [*machine.processes(DATA_DIR), *machine.processes("http.server")]
 
     def _any_machine(self) -> Machine:
         on = [machine for machine in self.machines if machine.on]
@@ -186,6 +162,40 @@ class PacemakerLab:
         """Return whether the log of any node shows a request to fence."""
         logs = (machine.run("cat", "/var/log/pacemaker/pacemaker.log") for machine in self.machines)
         return any("Requesting fencing" in log for log in logs)
+
+
+class PacemakerLab(PacemakerCluster):
+    """A hasys cluster without groups, whose nodes also form a Pacemaker cluster that runs the service."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__(cluster)
+        self.disk = TwoKernelDisk(self.lab.record.data / "storage", self.machines, megabytes=256)
+        self.lab.on_close(self.disk.close)
+        self.watch = self.lab.watch([VIP], cluster.nodes)
+        self.probe = self.lab.probe(VIP)
+
+    def start(self) -> None:
+        """Start Pacemaker, and wait until it runs the service."""
+        first, programs = self.machines[0], database.PROGRAMS / database.version() / "bin"
+        self.install()
+        first.run("sh", "-ec", _CREATE_DATA, self.disk.device, str(programs), timeout=TIMEOUT_SECONDS)
+        text = _CONFIGURATION.format(
+            device=self.disk.device, point=MOUNT_POINT, programs=programs, data=DATA_DIR, address=VIP, secret=SECRET
+        )
+        text += "".join(_FENCE_DEVICE.format(node=name, file=self.fence_file(name)) for name in self.cluster.nodes)
+        self.wait_online()
+        programs_in_use = (
+            Program("db", frozenset({b"no environment"}), f"postgres -D {DATA_DIR}".encode()),
+            Program("web", frozenset({f"{booted.UNIT}={WEB_UNIT}".encode()})),
+        )
+        self.lab.holders.track([Disk(self.disk.device), *programs_in_use])
+        self.configure(text)
+        self.wait_running()
+
+    def service_pids(self, node: str) -> list[int]:
+        """Return the main processes of the database and the web server on a node."""
+        machine = self.cluster.machine(node)
+        return [*machine.processes(DATA_DIR), *machine.processes("http.server")]
 
     def holder(self) -> str:
         """Return the node on which Pacemaker manages and runs the whole group, or "" if there is none."""
