@@ -68,7 +68,8 @@ class CommandExecutor:
         config_file: Path | None = None,
         rebuild: Callable[[RebuildRequest], Awaitable[None]] | None = None,
         handle_database_request: Callable[[DatabaseRequest], Awaitable[str]] | None = None,
-        get_fencings: Callable[[], Iterable[pb.Fencing]] = tuple,
+        *,
+        get_fencings: Callable[[], Iterable[pb.Fencing]],
     ) -> None:
         """Create the executor.
 

@@ -235,6 +235,7 @@ class Agent:
             config.path,
             rebuild=lambda request: rebuild_replicas(request, config.name, self._databases, self._directories),
             handle_database_request=lambda request: handle_database_request(request, config.name, self._databases),
+            get_fencings=self.cache.fencings.values,
         )
         on_reboot_failure = partial(self._report_node_failure, "NodeNotRebooted")
         self.reboot_handler = RebootHandler(

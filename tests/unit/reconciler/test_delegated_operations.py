@@ -36,7 +36,15 @@ async def test_operation_fails_and_agent_continues_when_records_cannot_be_writte
 
     stub: Any = SimpleNamespace(pid_of=lambda role: 0, other=None)
     executor = CommandExecutor(
-        "n1", Cgroup(tmp_path), RuntimeRecords(tmp_path), OutputFiles(tmp_path), report, stub, stub.other, stub.other
+        "n1",
+        Cgroup(tmp_path),
+        RuntimeRecords(tmp_path),
+        OutputFiles(tmp_path),
+        report,
+        stub,
+        stub.other,
+        stub.other,
+        get_fencings=tuple,
     )
     await executor.run(operations())
     assert [(result.outcome, result.exited) for result in results] == [
