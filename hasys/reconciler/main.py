@@ -89,6 +89,7 @@ from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, KEPT_DIR, Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import TemporaryError
+from hasys.resources.ocf.leftovers import Leftovers
 from hasys.resources.ocf.pending_stops import PendingStops
 from hasys.resources.ocf.standby_probe import StandbyProber
 from hasys.resources.orphan_cleanup import OrphanCleaner
@@ -207,6 +208,7 @@ class Agent:
         self._outputs = OutputFiles(config.run_dir / "output")
         self._config = config
         self._records = records = RuntimeRecords(config.run_dir / "resources")
+        self._ocf_leftovers = Leftovers(config.data_dir, records)
         mounts = MountManager()
         systemctl = Systemctl(
             node_unit=node_unit_name(config.instance, procfs.read_value(f"/proc/{os.getppid()}/cgroup"))
@@ -253,7 +255,7 @@ class Agent:
             registrar.find_local_address_conflict,
             self.networks.bgp,
             lacks_egress_hook=output_filter.is_in_use,
-            ocf=StandbyProber(config.name, base_cgroup, records, self._outputs),
+            ocf=StandbyProber(config.name, base_cgroup, records, self._outputs, self._ocf_leftovers),
         )
         self._pending_stops = PendingStops(config.name, base_cgroup, records, self._outputs, self.reporter.record_event)
         self.readiness = StandbyReadiness(config.name, self.cache, preflight.check_group, self.monitors.send_metrics)
@@ -475,6 +477,7 @@ class Agent:
             "volumemetrics": self.volume_metrics.run,
             "standbyreadiness": self.readiness.run,
             "pendingstops": self._pending_stops.run,
+            "ocfleftovers": self._ocf_leftovers.run,
             "factreporter": self.fact_reporter.run,
             "networkwatcher": self.networks.run,
             "connectionsync": self.connections.run,

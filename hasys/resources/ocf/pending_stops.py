@@ -74,6 +74,11 @@ class StopMarker:
         self.path.unlink(missing_ok=True)
 
 
+def list_markers(records: RuntimeRecords) -> list[Path]:
+    """Return the markers and the stop requests of this node. Each is in a directory with the name of its group."""
+    return list((records.directory / _DIRECTORY).glob("*/*"))
+
+
 def suggest_manual_stop(error: HasysError, marker: Path) -> str:
     """Return the error of a stop, followed by the way out if the stop can never succeed."""
     return msg(
@@ -134,7 +139,7 @@ class PendingStops:
         """Watch for requests until cancelled."""
         async with anyio.create_task_group() as tasks:
             while True:
-                markers = list((self._records.directory / _DIRECTORY).glob("*/*"))
+                markers = list_markers(self._records)
                 groups = {path.parent.name for path in markers if path.suffix == stop_markers.REQUEST_SUFFIX}
                 for group in groups - self._busy_groups:
                     self._busy_groups.add(group)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+import time
 
 import anyio
 
@@ -18,6 +19,8 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import PermanentError
 from hasys.resources.kind_registration import PreflightContext
 from hasys.resources.ocf.actions import ActionResult, ActionRunner
+from hasys.resources.ocf.instance_record import InstanceRecord, encode_resource
+from hasys.resources.ocf.leftovers import Leftovers
 from hasys.resources.ocf.pending_stops import StopMarker, build_detached_paths
 from hasys.v1 import objects_pb2 as pb
 
@@ -31,9 +34,12 @@ _MISSING_ADDRESS = "Cannot assign requested address"
 
 
 class StandbyProber:
-    """Probes the OCF resources of the groups that run elsewhere. It never starts or stops anything."""
+    """Probes the OCF resources of the groups that run elsewhere. It stops only what a crash has left behind."""
 
-    def __init__(self, node: str, base: Cgroup, records: RuntimeRecords, outputs: OutputFiles) -> None:
+    def __init__(
+        self, node: str, base: Cgroup, records: RuntimeRecords, outputs: OutputFiles, leftovers: Leftovers
+    ) -> None:
+        self._leftovers = leftovers
         self._node, self._base, self._records, self._outputs = node, base, records, outputs
         self._valid_until: dict[bytes, float] = {}
 
@@ -59,8 +65,18 @@ class StandbyProber:
         """Return whether hasys is starting or stopping the resource on this node, as it does during a move."""
         return self._records.read(group, name) is not None or StopMarker(self._records, group, name).exists()
 
+    def _stop_leftover(self, resource: pb.OcfResource, probe: ActionResult) -> None:
+        """Request the stop that a crash of this machine has prevented, if the resource has survived the reboot."""
+        group, name = resource.metadata.group, resource.metadata.name
+        is_leftover = probe.code is not None and self._leftovers.take(group, name)
+        if is_leftover and probe.is_active and not self._is_managed_here(group, name):
+            marker = StopMarker(self._records, group, name)
+            marker.write(InstanceRecord(encode_resource(resource), time.monotonic(), is_started=True))
+            marker.request_stop()
+
     async def _run_checks(self, runner: ActionRunner, context: PreflightContext, *, can_validate: bool) -> str:
         probe = await runner.probe(max_timeout=MAX_ACTION_SECONDS)
+        self._stop_leftover(runner.resource, probe)
         if probe.is_active:
             return msg(
                 "ocf.running_on_standby",

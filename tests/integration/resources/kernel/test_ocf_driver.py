@@ -26,6 +26,7 @@ from hasys.resources.kind_registration import PreflightContext
 from hasys.resources.ocf import actions
 from hasys.resources.ocf.driver import create_ocf_driver
 from hasys.resources.ocf.instance_record import InstanceRecord, encode_resource
+from hasys.resources.ocf.leftovers import Leftovers
 from hasys.resources.ocf.pending_stops import PendingStops, StopMarker, request_stops
 from hasys.resources.ocf.standby_probe import StandbyProber
 from hasys.v1 import objects_pb2 as pb
@@ -67,6 +68,7 @@ class OcfHarness(DriverHarness):
         self.is_adopting, self.supervision = False, Supervision.NORMAL
         self.cgroup = Cgroup(self.base.path / "groups/web/step")
         self.marker = StopMarker(self.records, "web", "step")
+        self.leftovers = Leftovers(directory, self.records)
         for agent in (STATEFUL, DAEMON):
             path = directory.joinpath("resource.d", *agent.split(":")[1:])
             path.parent.mkdir(parents=True)
@@ -115,7 +117,7 @@ class OcfHarness(DriverHarness):
 
     async def probe(self, resource: pb.OcfResource, *earlier: Any) -> str:
         context = PreflightContext(None, (), not earlier, earlier)  # type: ignore[arg-type]
-        return await StandbyProber("n2", self.base, self.records, self.outputs).check(resource, context)
+        return await StandbyProber("n2", self.base, self.records, self.outputs, self.leftovers).check(resource, context)
 
 
 @pytest.fixture
@@ -394,3 +396,25 @@ async def test_probe_expects_an_earlier_address_to_be_missing(
     node.script("validate-all", f"echo 'ocf-exit-reason:{reason}'; exit 5")
     earlier = pb.VirtualIP(spec=pb.VirtualIPSpec(address=address))
     assert bool(await node.probe(node.resource(), earlier)) == is_reported
+
+
+@pytest.mark.parametrize("has_crashed", [True, False])
+async def test_standby_stops_only_what_a_crash_of_the_machine_has_left(node: OcfHarness, has_crashed: bool) -> None:
+    driver = node.driver()
+    async with running(driver):
+        await node.leftovers.save()
+    if not has_crashed:
+        await driver.stop(force=False)
+        await node.leftovers.save()
+    node.marker.remove()
+    node.records.boot_id = "the next boot"
+    node.leftovers = Leftovers(node.directory, node.records)
+    if has_crashed:
+        assert node.state_file.exists()
+        async with node.stopping_requested():
+            assert await node.probe(node.resource()) == ""
+            await until(lambda: not node.marker.exists())
+    assert not node.state_file.exists()
+    node.state_file.touch()  # An administrator starts it.
+    assert "is running on this node" in await node.probe(node.resource())
+    assert not node.marker.exists()

@@ -1,0 +1,61 @@
+"""Remember across a crash of the machine which OCF resources were started here and never stopped.
+
+A reboot removes the stop markers, but not what an agent has written to the disk, such as a link in /etc/cron.d. With
+this list, a Standby can tell such a leftover from a service that an administrator has started.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from contextlib import suppress
+from pathlib import Path
+
+import anyio
+from anyio import to_thread
+
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.ocf.pending_stops import IDLE_POLL_SECONDS, list_markers
+from hasys.util.files import replace_file
+
+log = logging.getLogger(__name__)
+
+FILE_NAME = "ocf-started.json"
+
+
+class Leftovers:
+    """A file with the boot ID of each stop marker. It is written in the background, so that no start waits for it."""
+
+    def __init__(self, data_dir: Path, records: RuntimeRecords) -> None:
+        self._path, self._records = data_dir / FILE_NAME, records
+        self._saved: dict[str, str] = {}
+        with suppress(OSError, ValueError, TypeError):
+            self._saved = dict(json.loads(self._path.read_bytes()))
+        self._from_earlier_boots = {key: boot for key, boot in self._saved.items() if boot != records.boot_id}
+        self._has_failed = False
+
+    def take(self, group: str, name: str) -> bool:
+        """Return whether an earlier boot ended without stopping the resource. This is true at most once."""
+        return self._from_earlier_boots.pop(f"{group}/{name}", None) is not None
+
+    async def run(self) -> None:
+        """Keep the file current until cancelled."""
+        while True:
+            await self.save()
+            await anyio.sleep(IDLE_POLL_SECONDS)
+
+    async def save(self) -> None:
+        """Write the file if the markers have changed."""
+        marked = {f"{path.parent.name}/{path.stem}": self._records.boot_id for path in list_markers(self._records)}
+        for key in marked:
+            self._from_earlier_boots.pop(key, None)
+        if (entries := self._from_earlier_boots | marked) == self._saved:
+            return
+        try:
+            await to_thread.run_sync(replace_file, self._path, json.dumps(entries).encode(), abandon_on_cancel=True)
+        except OSError as error:
+            if not self._has_failed:
+                log.warning("cannot write %s: %s", self._path, error.strerror)
+            self._has_failed = True
+        else:
+            self._saved, self._has_failed = entries, False
