@@ -17,6 +17,8 @@ from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
 from hasys.v1 import objects_pb2 as pb
 
+GRANTING_KINDS = ("Access", "Manager")
+"""The kinds whose objects grant or limit roles."""
 MANAGER_GROUP_PREFIX = "hasys:manager:"
 """The prefix of the directory groups that a web manager defines itself, and never takes from a directory service."""
 
@@ -44,6 +46,8 @@ class Permissions:
     """Additional roles in specific groups."""
     can_elevate: bool = False
     """Whether the user is an Editor only because the manager did not mark the call as elevated."""
+    is_capped_administrator: bool = False
+    """Whether the user has the role Administrator, but acts through a manager with a lower ceiling."""
 
     def role_in_group(self, name: str) -> Role:
         """Return the role in a group, which need not exist. An empty name stands for objects outside any group."""

@@ -130,7 +130,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "ListTasksResponse": Fields("tasks"),
     "ListOcfAgentsResponse": Fields("node agents"),
     "DescribeNodeResponse": Fields(all_groups="node certificate_ends ca_ends has_ca_key rolling"),
-    "RollingView": Fields(  # The message of a stopped run quotes the command.
+    "RollingView": Fields(  # The message of a stopped run can quote the command.
         all_groups="state done node step pending updated", administrators="command output message"
     ),
     "InventoryResponse": Fields(  # An editor must choose an interface. The rest concerns all users of the machine.

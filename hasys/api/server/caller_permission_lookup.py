@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 
 from hasys.api.client.caller_certificate_identity import MANAGER, Caller
 from hasys.api.schema.errors import Denied
@@ -65,6 +66,8 @@ class AccessIndex:
             )
         if caller.role == MANAGER and permissions.global_role is Role.ADMINISTRATOR and not user.elevated:
             return Permissions(Role.EDITOR, can_elevate=True)
+        if ceiling < Role.ADMINISTRATOR and any(access.spec.role == pb.Access.Administrator for access in accesses):
+            return replace(permissions, is_capped_administrator=True)
         return permissions
 
     def _manager_max_role(self, caller: Caller) -> Role:

@@ -28,9 +28,6 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-_NEED_NO_ELEVATION = (api.InventoryResponse, api.DescribeNodeResponse)
-"""An administrator's pages read these in the background, and would otherwise lose content without any message."""
-
 
 @dataclass
 class ResponseFilter:
@@ -70,17 +67,30 @@ class ResponseFilter:
         return Ref(ref.kind, ref.group and HIDDEN, HIDDEN) if is_hidden else ref
 
     def _filter_into(self, result: Any, response: Any, search: str) -> Iterator[None]:
-        if self.permissions.global_role >= Role.ADMINISTRATOR or (
-            self.permissions.can_elevate and isinstance(response, _NEED_NO_ELEVATION)
-        ):
+        if self._is_exempt(response):
             result.CopyFrom(response)
         else:
             self._require_visible(response)
             yield from self._visibility.filter_into(result, response)
+            if isinstance(response, api.DescribeNodeResponse) and response.rolling.message:
+                result.rolling.message = HIDDEN  # Without any message, a stopped run counts as interrupted.
         if isinstance(result, api.StatusResponse):
             self._add_roles(result)
         if search:
             yield from _remove_other_events(result, search)
+
+    def _is_exempt(self, response: Any) -> bool:
+        """Return whether the caller receives the whole response.
+
+        An administrator's pages read a node's inventory and the progress of an approved patch run in the background,
+        where they cannot ask for elevation.
+        """
+        permissions = self.permissions
+        if isinstance(response, api.InventoryResponse | api.DescribeNodeResponse) and permissions.can_elevate:
+            return True
+        if isinstance(response, api.DescribeNodeResponse) and permissions.is_capped_administrator:
+            return True
+        return permissions.global_role >= Role.ADMINISTRATOR
 
     def _require_visible(self, response: Any) -> None:
         if response.DESCRIPTOR.name not in VISIBLE_FIELDS and response.DESCRIPTOR.name not in WHOLE_MESSAGES:
