@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from http.cookies import SimpleCookie
 from pathlib import Path
@@ -57,6 +60,22 @@ class Browser:
         response = json.loads(b"".join(chunk.get("body", b"") for chunk in messages[1:]) or b"{}")
         self.token = response.get("token", self.token)
         return messages[0]["status"], response
+
+    @asynccontextmanager
+    async def live(self) -> AsyncIterator[asyncio.Queue[Any]]:
+        """Open the live stream, and yield the queue of the ASGI messages that follow the handshake."""
+        sent, received = asyncio.Queue[Any](), asyncio.Queue[Any]()
+        sent.put_nowait({"type": "websocket.connect"})
+        headers = [(b"cookie", f"{SESSION_COOKIE}={self.cookie}".encode())]
+        scope = {"type": "websocket", "path": "/api/live", "headers": headers}
+        task = asyncio.create_task(self.app(scope, sent.get, received.put))
+        try:
+            async with asyncio.timeout(30):
+                await received.get()
+                yield received
+        finally:
+            task.cancel()
+            await asyncio.wait([task])
 
     async def login(self, name: str) -> None:
         status, response = await self.call(f"{PACKAGE}.Door/Login", name=name, password=PASSWORD)
