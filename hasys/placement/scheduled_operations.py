@@ -61,6 +61,7 @@ def cancel(builder: DecisionBuilder, op: Operation) -> str:
         replace(target, at=0),  # It is no longer scheduled, so its end is no warning.
         False,
         msg("placement.cancelled_by", "cancelled by {actor}", actor=op.actor)
+        + (concat(": ", op.reason) if op.reason else "")
         + (concat(": ", progress) if (progress := target.record.message) else ""),
     )
     message = (

@@ -87,6 +87,11 @@ def test_pending_operation_can_be_canceled() -> None:
     assert operations["cancel-1"].state is OperationState.SUCCEEDED
 
 
+def test_canceled_operation_gives_the_reason() -> None:
+    operations = decide_at(TWO_AM - 1, MOVE, replace(CANCEL, reason="postponed")).operations
+    assert operations["move-1"].message == english("placement.cancelled_by", actor="lee") + ": postponed"
+
+
 def test_started_operation_cannot_be_canceled() -> None:
     """This holds both in the pass that starts the operation and in later passes."""
     decision = decide_at(TWO_AM, MOVE, CANCEL)
