@@ -100,14 +100,14 @@ class WatchedCluster:
 
     def rights(self, user: User) -> Permissions:
         """Return the permissions of a user in this cluster."""
-        return self.state.rights(user.name, self._directory_groups(user))
+        return self.state.rights(user.name, self.directory_groups(user))
 
     async def client_for_user(self, user: User, *, elevated: bool = False) -> Client:
         """Return a client whose requests run with the permissions of ``user``.
 
         Only a client that is ``elevated``, because the user has just authenticated, can act as an administrator.
         """
-        groups = self._directory_groups(user)
+        groups = self.directory_groups(user)
         # Only the groups that an Access object names are sent, so without these objects the cluster would deny access.
         # If they do not arrive, the request is sent anyway, and its error gives the reason.
         if groups and not self.error:
@@ -115,7 +115,7 @@ class WatchedCluster:
                 await asyncio.wait_for(self._objects_loaded.wait(), OBJECTS_TIMEOUT_SECONDS)
         return self.client.on_behalf(user.name, self.state.user_groups_with_permissions(groups), elevated=elevated)
 
-    def _directory_groups(self, user: User) -> tuple[str, ...]:
+    def directory_groups(self, user: User) -> tuple[str, ...]:
         """Return the user's directory groups, including the group of this manager's administrators."""
         groups = tuple(group for group in user.groups if not group.startswith(MANAGER_GROUP_PREFIX))
         is_in_own_group = user.administrator and self.manager_name

@@ -22,8 +22,8 @@ from starlette.responses import HTMLResponse, PlainTextResponse, RedirectRespons
 from starlette.routing import Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
-from hasys.api.schema.errors import Denied, Invalid, TooLarge
-from hasys.manager.auth.accounts import AccountStore
+from hasys.api.schema.errors import Denied, Invalid, Relist, TooLarge
+from hasys.manager.auth.accounts import AccountStore, User
 from hasys.manager.auth.second_factors import SecondFactorRequired
 from hasys.manager.auth.sessions import NotAuthenticated, SessionStore
 from hasys.manager.cluster_api_proxy import Gateway
@@ -171,6 +171,7 @@ class Routes:
 
     # ------------------------------------------------------------ live stream
     async def _serve_live_updates(self, socket: WebSocket) -> None:
+        revision = self.accounts.revision
         try:
             _check_origin(socket.headers)
             requester = await self._authenticate(socket)
@@ -186,15 +187,26 @@ class Routes:
         try:
             async with aclosing(stream_updates(self.clusters, requester, self.clock, self.annotate_live)) as messages:
                 async for message in messages:
+                    if revision != self.accounts.revision:
+                        revision = self.accounts.revision
+                        await self._require_same_permissions(requester.current_user)
                     self.sessions.get(session.digest)
                     await socket.send_bytes(translate_response(message, language).SerializeToString())
-        except NotAuthenticated:
+        except (NotAuthenticated, NotFound):
             await socket.close(_CLOSE_SESSION_ENDED)
+        except (Relist, Unavailable):  # The page reconnects, and receives what its user may see now.
+            await socket.close(_CLOSE_TRY_LATER)
         except (WebSocketDisconnect, RuntimeError) as error:
             if isinstance(error, RuntimeError) and "websocket.close" not in str(
                 error
             ):  # uvicorn reports a closed connection this way
                 raise
+
+    async def _require_same_permissions(self, user: User) -> None:
+        """Raise ``Relist`` if the account has changed in a way that can affect its roles."""
+        current = await self.accounts.find(user.name)
+        if (current.administrator, current.groups) != (user.administrator, user.groups):
+            raise Relist(msg("authorization.permissions_changed", "your permissions have changed: list again"))
 
     # ------------------------------------------------------------ static files
     # The file handlers are not coroutines, so that Starlette runs their reads and digests in a worker thread.

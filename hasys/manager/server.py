@@ -113,6 +113,10 @@ class Manager:
         guest = (GUEST_USER, os.environ.get("HASYS_DEMO", "")) if self._demo is not None else ("", "")
         accounts, sessions, clusters = self.accounts, self.sessions, self.clusters
         can_operate = partial(_can_operate, clusters)
+        people = People(accounts, sessions, clusters, sign_on)
+        self.revoker = people.revoker
+        self.has_current_accounts = True
+        """False on a snapshot of the database, in which a missing account may only be newer than the snapshot."""
         self.methods = build_method_table(
             service_methods(Door(accounts, sessions, self.second_factors, sign_on, guest), AccessLevel.ANONYMOUS),
             service_methods(
@@ -129,7 +133,7 @@ class Manager:
                 set_policy=AccessLevel.CONFIRMED_ADMINISTRATOR,
             ),
             service_methods(
-                People(accounts, sessions, clusters, sign_on),
+                people,
                 AccessLevel.CONFIRMED_ADMINISTRATOR,  # Control of an account gives its rights in the clusters.
                 list=AccessLevel.ADMINISTRATOR,
                 log=AccessLevel.ADMINISTRATOR,
@@ -188,6 +192,8 @@ class Manager:
             "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self.dispatcher.run,
             "acknowledgements": self._acknowledgements.run, "figures": self._metrics.run, "outages": self._outages.run,
         }  # fmt: skip
+        if self.has_current_accounts:
+            loops |= {"revocations": self.revoker.run}
         if self._demo is not None:
             await create_guest_user(self.accounts)
             loops["demo"] = self._demo.watch_lab_state

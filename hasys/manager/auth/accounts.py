@@ -97,6 +97,8 @@ class AccountStore:
         self._directory_lock = asyncio.Lock()
         """A separate lock, so that a slow directory does not delay logins with a local password."""
         self._throttle = LoginThrottle(monotonic)
+        self.revision = 0
+        """Increases after each change that can affect a user's permissions."""
         self.on_audit: Callable[[float, str, str, str], None] = lambda time, user_name, action, address: None
         """Called with each new audit entry."""
         self._dummy_hash = self._hasher.hash(secrets.token_hex())
@@ -171,6 +173,7 @@ class AccountStore:
                 connection.execute(sa.insert(USERS).values(name=name, password=hashed, administrator=True))
 
         await self._database.transact(write)
+        self.revision += 1
         return await self.find(linked_name or name)
 
     # ------------------------------------------------------------ password login
@@ -227,6 +230,7 @@ class AccountStore:
             connection.execute(sa.update(USERS).where(where).values(groups=groups))
 
         await self._database.transact(write)
+        self.revision += 1
         return _require_unlocked(await self.find(name))
 
     async def change_password(self, name: str, old: str, new: str, address: str) -> None:
@@ -285,6 +289,7 @@ class AccountStore:
             _require_local_admin_exists(connection)
 
         await self._database.transact(write)
+        self.revision += 1
 
     async def set_preferences(self, name: str, language: str, theme: str, time_zone: str) -> None:
         preferences = {"language": language, "theme": theme, "time_zone": time_zone}
@@ -302,6 +307,7 @@ class AccountStore:
             _require_local_admin_exists(connection)
 
         await self._database.transact(write)
+        self.revision += 1
 
     # ------------------------------------------------------------ second factors
     async def remove_second_factor(self, name: str) -> bool:

@@ -78,6 +78,7 @@ class EmergencyDeployment(Deployment):
         manager.accounts.on_audit = self._spool_audit_entry
         # The clusters keep their events, and the real manager reports them when it returns.
         manager.clusters.on_events.remove(manager.dispatcher.on_events)
+        manager.has_current_accounts = False
         manager.dispatcher.decide = self._decide
         manager.dispatcher.sends_heartbeats = False
 

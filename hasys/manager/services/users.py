@@ -13,6 +13,7 @@ from hasys.manager.auth.accounts import LINK_VALIDITY_HOURS, AccountStore, User,
 from hasys.manager.auth.sessions import SessionStore
 from hasys.manager.auth.sso import SingleSignOn
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
+from hasys.manager.revocation import ScheduleRevoker
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
@@ -35,6 +36,7 @@ class People:
         self._sessions = sessions
         self._clusters = clusters
         self._sign_on = sign_on
+        self.revoker = ScheduleRevoker(accounts, clusters)
 
     async def list(self, request: pb.ListPeopleRequest, requester: Requester) -> pb.ListPeopleResponse:
         """Return all users with their roles in each cluster."""
@@ -52,10 +54,11 @@ class People:
         without_rights = {user.name for user in users if all(status.access for status in user.standings)}
         warnings = [text for name, text in self._sign_on.warnings.items() if name in without_rights]
         error = self._sign_on.error or (warnings[-1] if warnings else "")
+        error = join_texts("; ", filter(None, (self.revoker.warning, error)))
         return pb.ListPeopleResponse(people=users, trouble=error, codes=encode_codes(error))
 
     async def put(self, request: pb.Person, requester: Requester) -> pb.ListPeopleResponse:
-        """Create an account, or change its flags. Locking an account ends its sessions."""
+        """Create an account, or change its flags. Locking an account ends its sessions and scheduled moves."""
         name = normalize_name(request.name)
         old = next((user for user in await self._accounts.list_users() if user.name == name), None)
         new = User(name, request.administrator, request.locked)
@@ -64,6 +67,8 @@ class People:
             await self._sessions.revoke(name)
         if action := join_texts("; ", _describe_account_changes(old, new)):
             await self._accounts.audit(requester.name, action, requester.address)
+        if old is not None and (new.locked or (old.administrator and not new.administrator)):
+            await self.revoker.check(after_revocation=True)
         return await self.list(pb.ListPeopleRequest(), requester)
 
     async def delete(self, request: pb.DeletePersonRequest, requester: Requester) -> pb.ListPeopleResponse:
@@ -72,6 +77,7 @@ class People:
         await self._accounts.audit(
             requester.name, msg("audit.user_deleted", "deleted the user {user}", user=request.name), requester.address
         )
+        await self.revoker.check(after_revocation=True)
         return await self.list(pb.ListPeopleRequest(), requester)
 
     async def invite(self, request: pb.InviteRequest, requester: Requester) -> pb.InviteResponse:

@@ -36,7 +36,11 @@ async def users(database: Database, cluster_state: ClusterState, tmp_path: Path)
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "kim", "horse battery")
     clusters = cast(
         ClusterRegistry,
-        [SimpleNamespace(id="c", state=cluster_state, rights=lambda user: cluster_state.rights(user.name))],
+        [
+            SimpleNamespace(
+                id="c", manager_name="", state=cluster_state, rights=lambda user: cluster_state.rights(user.name)
+            )
+        ],
     )
     sessions = SessionStore(database, lambda: 1000.0, lambda: 1000.0)
     return People(accounts, sessions, clusters, SingleSignOn(tmp_path / "sign-on.yaml"))

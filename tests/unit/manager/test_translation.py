@@ -55,7 +55,7 @@ def routes(tmp_path: Path) -> Routes:
     sessions: Any = SimpleNamespace(
         authenticate=authenticate, get=lambda _: None, is_recently_authenticated=lambda _: False
     )
-    accounts: Any = SimpleNamespace(find=find)
+    accounts: Any = SimpleNamespace(find=find, revision=0)
     clusters = ClusterRegistry(tmp_path, lambda: 0.0)
     return Routes(
         accounts, sessions, clusters, {}, lambda: 0.0, tmp_path, lambda live: set_prose(live, trouble=STOPPED)
