@@ -28,6 +28,7 @@ from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.demo import GUEST_USER, Demo, create_guest_user
+from hasys.manager.grant_audit import GrantAudit
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.node_metrics import NodeMetricsStore
 from hasys.manager.history.recorder import EventRecorder
@@ -114,7 +115,8 @@ class Manager:
         accounts, sessions, clusters = self.accounts, self.sessions, self.clusters
         can_operate = partial(_can_operate, clusters)
         people = People(accounts, sessions, clusters, sign_on)
-        self.revoker = people.revoker
+        self.revoker, self.grant_audit = people.revoker, GrantAudit(database)
+        self.clusters.on_events.append(self.grant_audit.on_events)
         self.has_current_accounts = True
         """False on a snapshot of the database, in which a missing account may only be newer than the snapshot."""
         self.methods = build_method_table(
@@ -193,7 +195,7 @@ class Manager:
             "acknowledgements": self._acknowledgements.run, "figures": self._metrics.run, "outages": self._outages.run,
         }  # fmt: skip
         if self.has_current_accounts:
-            loops |= {"revocations": self.revoker.run}
+            loops |= {"revocations": self.revoker.run, "grants": self.grant_audit.run}
         if self._demo is not None:
             await create_guest_user(self.accounts)
             loops["demo"] = self._demo.watch_lab_state

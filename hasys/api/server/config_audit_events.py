@@ -8,11 +8,12 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from hasys.api.schema.kinds import Ref, has_same_labels, ref_of, unwrap
-from hasys.api.schema.prose_fields import set_prose
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import event_time
 from hasys.api.schema.render import manifest_of
+from hasys.api.schema.user_roles import GRANTING_KINDS, Role
 from hasys.model import event_catalog
-from hasys.model.coded_messages import encode_codes, join_texts, msg
+from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
 from hasys.model.log_format import escape_to_one_line
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -51,6 +52,8 @@ async def audit_event_mutations(
         changes += _objects_changed_by(mutation, machine)
         if count % MUTATIONS_PER_YIELD == 0:
             await asyncio.sleep(0)
+    if len(changes) > MAX_EVENTS:  # A grant must not disappear among other changes.
+        changes.sort(key=lambda change: change[0].kind not in GRANTING_KINDS)
     for count, (ref, old, new) in enumerate(changes[:MAX_EVENTS], 1):
         recorded.append(_change_event(ref, old, new, actor))
         if count % EVENTS_PER_YIELD == 0:
@@ -95,6 +98,11 @@ def _change_event(ref: Ref, old: pb.Object | None, new: pb.Object | None, actor:
         cause = describe_diff(before, manifest_of(new))
         event = _new_event("ObjectChanged", actor, object=ref, cause=cause)
         set_prose(event, cause=cause)
+    if ref.kind in GRANTING_KINDS and (obj := new or old) is not None:
+        set_prose(
+            event,
+            message=concat(get_prose(event, "message"), "; ", _describe_grant(obj))[: event_catalog.MAX_MESSAGE_CHARS],
+        )
     regarding = event.regarding
     regarding.kind, regarding.group, regarding.name = ref
     event.before = _COMPACT_JSON.encode(before) if before else ""
@@ -104,6 +112,21 @@ def _change_event(ref: Ref, old: pb.Object | None, new: pb.Object | None, actor:
     if event.ByteSize() <= MAX_EVENT_BYTES:  # With its codes, it then stays well below the limit of the store.
         event.codes = codes
     return event
+
+
+def _describe_grant(obj: pb.Object) -> str:
+    """Say who gets which role where, which the name of the object does not tell."""
+    if obj.HasField("manager"):
+        return msg("grant.ceiling", "the ceiling {role}", role=str(Role(obj.manager.spec.ceiling)))
+    spec = obj.access.spec
+    scope = ", ".join((*spec.groups, *(f"{key}={value}" for key, value in sorted(spec.labels.items()))))
+    return msg(
+        "grant.role",
+        "the role {role} for {subject} in {scope}",
+        role=str(Role(spec.role)),
+        subject=spec.person or msg("grant.directory_group", "the directory group {name}", name=spec.directory_group),
+        scope=escape_to_one_line(scope) or msg("authorization.scope_all", "all groups"),
+    )
 
 
 def _new_event(reason: str, actor: str, **values: object) -> pb.Event:

@@ -39,6 +39,9 @@ async def create_login_link(data_dir: DataDirectory, database_url: str, name: st
     """
     async with _open_accounts(data_dir, database_url) as accounts:
         token = await accounts.invite(name) if name else await accounts.create_bootstrap_link()
+        if name:
+            action = msg("audit.link_created", "created a one-time link for {user}", user=name)
+            await accounts.audit("hasys manager", action, "")
         needs_code = bool(name) and (await accounts.find(name)).has_second_factor
     return LoginLink(data_dir.url_file.read_text("utf-8").strip(), token, needs_code)
 

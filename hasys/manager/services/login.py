@@ -11,6 +11,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys import __version__
 from hasys.api.schema.errors import Denied
 from hasys.manager.auth.accounts import AccountStore, BadCredentials, User, normalize_name
+from hasys.manager.auth.login_audit import LoginAudit
 from hasys.manager.auth.second_factors import SecondFactorStore
 from hasys.manager.auth.sessions import (
     MAX_AGE_SECONDS,
@@ -66,6 +67,7 @@ class Door:
         self._sessions = sessions
         self._factors = factors
         self._sign_on = sign_on
+        self._audit = LoginAudit(accounts)
         self._guest_user, self._guest_token = guest
 
     async def look(self, request: pb.LookRequest, requester: Requester) -> pb.Visitor:
@@ -77,9 +79,14 @@ class Door:
 
     async def login(self, request: pb.LoginRequest, requester: Requester) -> pb.Visitor:
         """Log in with a user name and password, and with a code if the user has a second factor."""
-        user = await self._accounts.login(request.name, request.password, requester.address)
+        async with self._audit.recording_failure(request.name, requester.address):
+            user = await self._accounts.login(request.name, request.password, requester.address)
         await self._check_second_factor(user, request.code, requester)
-        return await self._start_session(user, requester)
+        if user.passwordless:
+            action = msg("audit.login_directory", "logged in through the directory service")
+        else:
+            action = msg("audit.login_password", "logged in with a password")
+        return await self._start_session(user, requester, action)
 
     async def _check_second_factor(self, user: User, code: str, requester: Requester) -> None:
         if not user.has_second_factor:
@@ -97,20 +104,22 @@ class Door:
 
         The link replaces only the password, so a user who has a second factor also needs a code.
         """
+        action = msg("audit.login_link", "logged in with a link")
         if self._guest_token and hmac.compare_digest(request.token.encode(), self._guest_token.encode()):
             # The guest has no password to confirm.
-            return await self._start_session(await self._accounts.find(self._guest_user), requester, math.inf)
-        user = await self._accounts.redeem_link(
-            request.token,
-            request.name,
-            request.password,
-            lambda linked: self._check_second_factor(linked, request.code, requester),
-        )
+            return await self._start_session(await self._accounts.find(self._guest_user), requester, action, math.inf)
+        async with self._audit.recording_failure("", requester.address):
+            user = await self._accounts.redeem_link(
+                request.token,
+                request.name,
+                request.password,
+                lambda linked: self._check_second_factor(linked, request.code, requester),
+            )
         await self._sessions.revoke(user.name)
         await self._accounts.audit(
             user.name, msg("audit.password_set_by_link", "set a password with a one-time link"), requester.address
         )
-        return await self._start_session(user, requester)
+        return await self._start_session(user, requester, action)
 
     async def sign_on(self, request: pb.SignOnRequest, requester: Requester) -> pb.SignOnResponse:
         """Start an OpenID Connect login and return the provider's authorization URL."""
@@ -119,22 +128,27 @@ class Door:
 
     async def signed(self, request: pb.SignedRequest, requester: Requester) -> pb.Visitor:
         """Complete an OpenID Connect login with the code that the provider returned."""
-        if request.error:
-            raise Denied(
-                msg(
-                    "sso.login_refused", "the identity provider refused the login: {output}", output=request.error[:200]
+        async with self._audit.recording_failure("", requester.address):
+            if request.error:
+                raise Denied(
+                    msg(
+                        "sso.login_refused",
+                        "the identity provider refused the login: {output}",
+                        output=request.error[:200],
+                    )
                 )
-            )
-        identity = await self._sign_on.get_oidc_provider().finish_login(request.state, request.kept, request.code)
+            identity = await self._sign_on.get_oidc_provider().finish_login(request.state, request.kept, request.code)
         if request.confirm:
             return await self._confirm_identity(identity, requester)
-        user = await self._accounts.admit_external_user(identity)
+        async with self._audit.recording_failure(identity.name, requester.address):
+            user = await self._accounts.admit_external_user(identity)
         self._sign_on.warnings.pop(user.name, None)
         if identity.warning:
             self._sign_on.warnings[user.name] = identity.warning
             await self._accounts.audit(user.name, identity.warning, requester.address)
         confirmed_seconds = RECENT_AUTHENTICATION_SECONDS if identity.is_recent else 0.0
-        return await self._start_session(user, requester, confirmed_seconds, oidc=True)
+        action = msg("audit.login_sso", "logged in by single sign-on")
+        return await self._start_session(user, requester, action, confirmed_seconds, oidc=True)
 
     async def _confirm_identity(self, identity: ExternalIdentity, requester: Requester) -> pb.Visitor:
         """Mark the current session as recently authenticated after its user logged in at the provider again."""
@@ -165,6 +179,7 @@ class Door:
         if requester.session is not None:
             current = requester.session.digest
             await self._sessions.revoke(requester.session.user_name, lambda session: session.digest == current)
+            await self._audit.record(requester.session.user_name, msg("audit.logout", "logged out"), requester.address)
         requester.cookie_secret = ""
         return await self.look(pb.LookRequest(), Requester(requester.address))
 
@@ -172,11 +187,12 @@ class Door:
         self,
         user: User,
         requester: Requester,
+        action: str,
         confirmed_seconds: float = RECENT_AUTHENTICATION_SECONDS,
         *,
         oidc: bool = False,
     ) -> pb.Visitor:
-        """Start a session that counts as recently authenticated for ``confirmed_seconds``.
+        """Start a session that counts as recently authenticated for ``confirmed_seconds``, and audit ``action``.
 
         The browser's previous session is ended, so that its secret is no longer valid.
         """
@@ -191,6 +207,7 @@ class Door:
             await self._sessions.revoke(previous.user_name, lambda session: session.digest == previous.digest)
         session = await self._sessions.authenticate(requester.cookie_secret)
         self._sessions.confirm(session, confirmed_seconds)
+        await self._audit.record(user.name, action, requester.address)
         return current_user_to_proto(user, session)
 
 

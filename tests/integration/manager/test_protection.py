@@ -29,6 +29,7 @@ from hasys.manager.server import Manager, ManagerSettings
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import ManagerProtection
+from tests.support.messages import english
 
 pytestmark = pytest.mark.anyio
 
@@ -159,7 +160,10 @@ async def test_emergency_instance_admits_users_refuses_changes_and_hands_back_it
     request.signature = peers.sign_audit_entries(standby.snapshot, entries)
     for _ in range(2):
         await Emergency(database, replica).hand_back(request, Requester(""))
-    assert [(row.person, row.address) for row in await accounts.audit_entries(0, 10)] == [("kim", "192.0.2.9")]
+    assert [(row.person, row.address, row.what) for row in await accounts.audit_entries(0, 10)] == [
+        ("kim", "192.0.2.9", english("audit.emergency_login", node="n2")),
+        ("kim", "192.0.2.9", english("audit.login_password")),
+    ]
 
 
 @pytest.mark.parametrize(("peer", "decision"), [(None, SendDecision.SEND), ({"version": "1"}, SendDecision.DISCARD)])

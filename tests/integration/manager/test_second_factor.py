@@ -167,7 +167,7 @@ async def test_administrator_resets_a_second_factor(app: Any, lee: Browser, phon
     assert await call(kim, "SecondFactor/Reset", name="lee") == {}
     assert (await call(lee, "SecondFactor/Get"))["code"] == "unauthenticated"
     assert (await log_in(app))["name"] == "lee"
-    assert (await call(kim, "People/Log"))["deeds"][0]["what"] == english("audit.second_factor_reset", user="lee")
+    assert (await call(kim, "People/Log"))["deeds"][1]["what"] == english("audit.second_factor_reset", user="lee")
 
 
 async def test_new_user_with_the_name_of_a_deleted_one_has_no_second_factor(app: Any, phone: Phone) -> None:

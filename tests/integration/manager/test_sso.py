@@ -109,6 +109,19 @@ async def test_oidc_user_logs_in_with_groups(login_service: Door, accounts: Acco
     assert (await accounts.find("kim")).groups == ("operators", "plant 1")
 
 
+async def test_oidc_logins_and_their_failures_are_audited(login_service: Door, accounts: AccountStore) -> None:
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "root", "horse battery")
+    await login_service.signed(await log_in_at_provider(login_service), Requester("here"))
+    await accounts.put(User("kim", locked=True))
+    for callback in (await log_in_at_provider(login_service), pb.SignedRequest(error="no\nroot logged in")):
+        with pytest.raises(Denied):
+            await login_service.signed(callback, Requester("here"))
+    refused, locked, admitted = await accounts.audit_entries(0, 10)
+    assert (admitted.person, admitted.what) == ("kim", english("audit.login_sso"))
+    assert (locked.person, locked.what) == ("kim", english("audit.login_failed", reason=english("account.locked")))
+    assert (refused.person, len(refused.what.splitlines())) == ("?", 1)
+
+
 async def test_oidc_session_is_recent_only_after_its_user_gave_credentials_to_the_provider(
     login_service: Door, accounts: AccountStore, sessions: SessionStore, clock: FakeClock,
     monkeypatch: pytest.MonkeyPatch,
@@ -184,7 +197,7 @@ async def test_administrators_are_warned_when_group_claim_is_unusable(
     assert (await service.signed(callback, requester)).name == "kim"
     users = People(accounts, sessions, ClusterRegistry(sso_file.parent, clock), sign_on)
     assert warning in (await users.list(pb.ListPeopleRequest(), requester)).trouble
-    assert warning in (await users.log(pb.LogRequest(), requester)).deeds[0].what
+    assert warning in (await users.log(pb.LogRequest(), requester)).deeds[1].what
 
 
 async def test_provider_with_private_ca_is_reached_when_host_trusts_it(
