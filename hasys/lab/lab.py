@@ -179,9 +179,12 @@ class Lab:
     def _add_machine(self, spec: Spec) -> Machine:
         if spec.name in self.machines or any(m.spec.host == spec.host for m in self.machines.values()):
             raise LabError(f"{spec.name}: the name or the host number {spec.host} is already in use in this lab")
-        machine = Machine(spec, self.record, self.switch)
+        machine = self._create_machine(spec)
         self.machines[spec.name] = machine
         return machine
+
+    def _create_machine(self, spec: Spec) -> Machine:
+        return Machine(spec, self.record, self.switch)
 
     def _control_script(self, environment: Mapping[str, str]) -> str:
         """Return a shell script: ``lab NAME [COMMAND...]`` enters a machine, and ``lab off NAME`` cuts its power."""

@@ -154,7 +154,8 @@ class Machine:
         with self.log.open("ab") as log:
             self._unshare = self._popen(
                 ["nsenter", f"--net=/run/netns/{self.netns}", "unshare", "--fork", "--kill-child", "--pid", "--mount",
-                 "--uts", "--ipc", "--cgroup", "--mount-proc", "sh", "-c", _INIT_SCRIPT, "init", self.name, mode,
+                 "--uts", "--ipc", "--cgroup", "--mount-proc", "--propagation", "slave",
+                 "sh", "-c", _INIT_SCRIPT, "init", self.name, mode,
                  str(self.log), " ".join(f"{source}:{path}" for path, source in self.devices.items() if source != path),
                  *self.spec.boot],
                 output=subprocess.PIPE, errors=log,
@@ -171,10 +172,13 @@ class Machine:
         if self._unshare is None:
             raise LabError(f"{self.name} is already off")
         self.switch.carrier(self.ports, up=False)
-        kill_cgroup(self.cgroup)
-        self.reap()
+        self._halt()
         self.switch.disconnect(self.ports)
         run("ip", "netns", "del", self.netns)
+
+    def _halt(self) -> None:
+        kill_cgroup(self.cgroup)
+        self.reap()
 
     def shutdown(self, role: str, timeout: float = 30.0) -> None:
         """Shut down gracefully: send SIGTERM to the processes of ``role``, wait for them to exit, then power off.

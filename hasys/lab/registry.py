@@ -11,6 +11,7 @@ import secrets
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -85,6 +86,8 @@ class Record:
         if NETNS.is_dir():
             for path in NETNS.glob(f"hl-{self.id}-*"):
                 run("ip", "netns", "del", path.name)
+        with suppress(LabError):  # It is a mount point only if the machines have file systems of their own.
+            run("umount", "--lazy", str(self.data))
         remove_tree(self.data)
         remove_tree(self.folder)
 

@@ -27,8 +27,9 @@ for path; do
   mount --bind "$disk/native$path" ".$path"
 done
 mount -t proc proc proc
+mount --bind /proc/sys/kernel/random/boot_id proc/sys/kernel/random/boot_id
 for tree in kernel vm fs; do
-  mount --bind proc/sys/$tree proc/sys/$tree
+  mount --rbind proc/sys/$tree proc/sys/$tree
   mount -o remount,bind,ro proc/sys/$tree
 done
 [ ! -e proc/sysrq-trigger ] || mount --bind /dev/null proc/sysrq-trigger

@@ -43,7 +43,9 @@ def build_layer(root: Path) -> Path:
         machine.power_off()
         for stale in layer_dir.parent.glob("clone-*"):  # Their root file system no longer exists.
             shutil.rmtree(stale)
-        shutil.move(machine.disk / "files", layer_dir)
+        partial = layer_dir.with_suffix(".half")
+        subprocess.run(["cp", "-a", machine.disk / "files", partial], check=True)  # It keeps owners and whiteouts.
+        partial.rename(layer_dir)
     return layer_dir
 
 

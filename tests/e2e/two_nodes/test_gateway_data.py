@@ -5,7 +5,6 @@ Every test compares the requests that the clients saw acknowledged with the data
 
 from __future__ import annotations
 
-import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -336,8 +335,8 @@ def test_node_restored_from_a_snapshot_loses_no_write_of_its_peer(tmp_path: Path
         lab.power_off("n1")
         pair.wait_for_answers()
         for snapshot, disk in disks.items():
-            shutil.rmtree(disk)
-            run("cp", "-a", str(snapshot), str(disk))
+            run("find", str(disk), "-mindepth", "1", "-delete")
+            run("cp", "-a", f"{snapshot}/.", str(disk))
         add_acl(pair)
         lab.power_on("n1")
         try:

@@ -6,7 +6,6 @@ share one fake store.
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import os
 import signal
@@ -32,13 +31,12 @@ from hasys.model.in_sync_set import CopySet, apply_change, initial_set
 from tests.support.certs import ClusterCa, issue, make_ca
 from tests.support.directories.proxy import FaultProxy
 from tests.support.ports import free_port
+from tests.support.volatile_disk import shut_down
 
 GROUP = "shop"
 CAPABILITY = "security.capability"
 BIND_LOW_PORTS = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
 NOBODY_UID = 65534
-_EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
-"""The ioctl ``_IOR('X', 125, __u32)`` of fs/ext4/ioctl.c, and its flag that simulates a power loss."""
 TIMEOUT_SECONDS = float(os.environ.get("HASYS_DIRECTORY_TIMEOUT", "30"))
 """The timeout for anything that should happen promptly. An emulated guest needs a longer one."""
 
@@ -239,9 +237,7 @@ class Node:
         if self.is_alive:
             self.kill()
         standby_read_only_mount.unmount(str(self.path))
-        disk = os.open(self.path, os.O_RDONLY)
-        fcntl.ioctl(disk, _EXT4_IOC_SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
-        os.close(disk)
+        shut_down(self.path)
         self.unmount_disk()
         # Labs that started in the meantime have inherited all mounts, so the dead file system may still be mounted
         # there. Continue with a new image file.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterator
-from functools import cache
 
 import pytest
 
@@ -37,11 +36,6 @@ They start in this order, so that no worker is left with a long file when the ot
 
 
 def pytest_configure() -> None:
-    _unshare_mounts_once()
-
-
-@cache  # Every conftest.py that imports this module registers the hook again.
-def _unshare_mounts_once() -> None:
     if os.geteuid() == 0:
         unshare_mounts()
 

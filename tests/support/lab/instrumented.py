@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from hasys.lab import cluster, lab
 from hasys.lab.cluster import CommandFailed, disk_manifest, hasys_command
 from hasys.lab.feed import Status, StatusFeed
-from hasys.lab.machine import Machine
+from hasys.lab.machine import Machine, Spec
 from hasys.lab.shell import TELLERS, LabError
 from hasys.lab.switch import OBSERVER
 from hasys.linux.netlink import IFF_UP
@@ -15,15 +15,23 @@ from tests.support.lab.commands import WarmSpawner, run_hasys, start_at_boot
 from tests.support.lab.exclusive_resources import exclusive_resources_of
 from tests.support.lab.holders import HolderMonitor
 from tests.support.lab.lines import Line, LongSwitch, Way
+from tests.support.lab.mount_namespace import has_private_mounts
+from tests.support.lab.volatile_machine import VolatileMachine, share_mounts_below
 
 __all__ = ["Cluster", "Lab", "disk_manifest"]
 
 
 class Lab(lab.Lab):
-    """A lab that also has WAN links and records which machine uses each disk and program."""
+    """A lab that also has WAN links and records which machine uses each disk and program.
+
+    In a process with a private mount namespace, as in every test, a power cut discards unsynced writes. Benchmarks have
+    none, and their machines write directly to the host's disk.
+    """
 
     def __init__(self) -> None:
         super().__init__()
+        if has_private_mounts():
+            share_mounts_below(self.record.data)
         self.switch: LongSwitch = LongSwitch(self.record)
         self.on_close(self.switch.close)
         self.holders = HolderMonitor(self.machines)
@@ -40,6 +48,17 @@ class Lab(lab.Lab):
         if not pid1 and list(boot[: len(program)]) == program:
             self._boot_arguments[name], boot = boot[len(program) :], ()
         return super().machine(name, host, boot, pid1=pid1)
+
+    def _create_machine(self, spec: Spec) -> Machine:
+        if has_private_mounts() and spec.name not in (lab.CLIENT.name, OBSERVER):
+            return VolatileMachine(spec, self.record, self.switch)
+        return super()._create_machine(spec)
+
+    def sync_disks(self) -> None:
+        """Make the files durable that the test has put on the machines' disks."""
+        for machine in [*self.machines.values()]:
+            if isinstance(machine, VolatileMachine):
+                machine.sync()
 
     def power_on(self, name: str) -> None:
         super().power_on(name)
@@ -103,6 +122,7 @@ class Cluster(cluster.Cluster):
 
     def apply(self, manifest: str) -> str:
         self.lab.holders.track(exclusive_resources_of(manifest))
+        self.lab.sync_disks()
         return super().apply(manifest)
 
     def _undo_faults(self) -> None:

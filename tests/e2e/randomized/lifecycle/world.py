@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import time
-import uuid
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -30,16 +29,6 @@ class AnnouncedLoss:
     group: str
     after: float
     until: float
-
-
-class RebootingLab(Lab):
-    """A lab that gives a machine a new boot ID at each start. Otherwise all machines show the ID of the host."""
-
-    def power_on(self, name: str) -> None:
-        boot_id = self.record.data / f"{name}.boot_id"
-        boot_id.write_text(f"{uuid.uuid4()}\n")
-        self.machines[name].devices["/proc/sys/kernel/random/boot_id"] = str(boot_id)
-        super().power_on(name)
 
 
 @dataclass
@@ -164,7 +153,7 @@ class World:
 @contextmanager
 def running_world(topology: Topology, kinds: Sequence[str], log: Callable[[str], None]) -> Iterator[World]:
     """Start a cluster with one group for each of ``kinds`` that the topology supports, and their clients."""
-    with RebootingLab() as lab:
+    with Lab() as lab:
         cluster = Cluster(
             lab, witness=topology.witness, observers=topology.observers, profile=topology.profile,
             options=topology.options,

@@ -19,6 +19,7 @@ from hasys.lab.shell import LabError
 from tests.e2e.randomized.storm.round import chaos_env, run_round
 from tests.e2e.randomized.storm.schedule import generate_schedule
 from tests.support.lab.environment import FailoverEnv
+from tests.support.lab.mount_namespace import unshare_mounts
 
 
 def main() -> int:
@@ -31,6 +32,7 @@ def main() -> int:
     seed = options.seed if options.replay is None else options.replay
     deadline = time.monotonic() + (options.minutes * 60 if options.replay is None else 0)
     outages: list[float] = []
+    unshare_mounts()
     with chaos_env(options.profile) as (env, heartbeat_dir):
         while True:
             _log(f"round {seed}: {'; '.join(map(str, generate_schedule(seed)))}")

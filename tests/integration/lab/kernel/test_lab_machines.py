@@ -75,7 +75,7 @@ def test_power_off_kills_all_processes_and_clears_kernel_state(lab: Lab) -> None
     n1 = lab.machine("n1", 1, IDLE_COMMAND)
     n1.run("ip", "addr", "add", "10.77.0.100/24", "dev", "eth0")
     n1.run("nft", "add", "table", "inet", "mine")
-    (n1.disk / "kept").write_text("x")
+    n1.run("touch", str(n1.disk / "kept"))
     pids = until(lambda: n1.processes("tail"), 2, "the boot command")
     lab.power_off("n1")
     assert not any(registry.started_at(pid) for pid in pids)
@@ -83,6 +83,23 @@ def test_power_off_kills_all_processes_and_clears_kernel_state(lab: Lab) -> None
     assert "10.77.0.100" not in n1.run("ip", "addr")
     assert n1.run("nft", "list", "tables").strip() == ""
     assert (n1.disk / "kept").exists()
+
+
+@pytest.mark.parametrize("directory", ["n1", "cluster/n1"])
+@pytest.mark.parametrize(("is_graceful", "expected"), [(False, "synced"), (True, "cached")])
+def test_only_a_power_cut_discards_unsynced_writes(lab: Lab, directory: str, is_graceful: bool, expected: str) -> None:
+    (lab.record.data / "cluster/n1").mkdir(parents=True)
+    n1, file = lab.machine("n1", 1, IDLE_COMMAND), str(lab.record.data / directory / "file")
+    boot_id = n1.run("cat", "/proc/sys/kernel/random/boot_id")
+    until(lambda: n1.processes("tail"), 10, "the boot command")
+    assert n1.spawn("sh", "-ec", 'printf synced >"$0"; sync "$0"; printf cached 1<>"$0"', file).wait() == 0
+    if is_graceful:
+        lab.shutdown("n1", "tail")
+    else:
+        lab.power_off("n1")
+    lab.power_on("n1")
+    assert n1.run("cat", file) == lab.client.run("cat", file) == expected
+    assert n1.run("cat", "/proc/sys/kernel/random/boot_id") != boot_id
 
 
 def test_boot_command_is_restarted_when_it_dies(lab: Lab) -> None:
