@@ -11,7 +11,7 @@ from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.assignments import assign
-from tests.support.api.races import ConcurrentWriter
+from tests.support.api.races import ConcurrentWriter, before_next_proposal
 from tests.support.messages import english, has_message, pattern
 from tests.support.store.builders import group
 
@@ -56,3 +56,11 @@ async def test_node_cannot_change_record_for_another_node(node):
         Exception, match=pattern("authorization.other_node", action=english("permission.change_replicas"), node="'n2'")
     ):
         await node.change_copy_set(change_request(node="n2"))
+
+
+async def test_change_does_not_undo_a_failover_that_is_committed_first(node, cluster):
+    before_next_proposal(cluster, lambda: assign(ConcurrentWriter(cluster), cluster, "n2", 2))
+    response = await node.change_copy_set(change_request())
+    status = cluster.machine.group("web").status
+    assert (status.assignment.node, status.directories.writer) == ("n2", "")
+    assert has_message(response.refused, "api.not_assigned", node="n1", epoch=1)

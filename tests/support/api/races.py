@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from uuid import uuid4
 
 from hasys.model.errors import Unknown
 from hasys.store.interfaces import ApplyResult
@@ -15,11 +16,10 @@ class ConcurrentWriter:
     """A writer that commits mutations immediately, as another client would."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._engine, self._count = cluster.members["n1"].engine, 0
+        self._engine = cluster.members["n1"].engine
 
     def write(self, *mutations: store_pb2.Mutation) -> None:
-        self._count += 1
-        command = store_pb2.Command(id=f"other-{self._count}", actor="other", mutations=mutations)
+        command = store_pb2.Command(id=f"other-{uuid4()}", actor="other", mutations=mutations)
         response = self._engine.apply_now(command.SerializeToString()).response
         assert store_pb2.Outcome.FromString(response).done
 
@@ -40,5 +40,18 @@ def lose_first_response(
             await original(command, timeout=timeout)
         after_loss()
         raise Unknown(english("proposal.leader_changed"))
+
+    setattr(engine, "propose", propose)  # noqa: B010
+
+
+def before_next_proposal(cluster: Cluster, action: Callable[[], None]) -> None:
+    """Run ``action`` after the next request has been checked, and before its write is committed."""
+    engine = cluster.members["n1"].engine
+    original = engine.propose
+
+    async def propose(command: bytes, *, timeout: float) -> ApplyResult:
+        setattr(engine, "propose", original)  # noqa: B010  # replaces a method
+        action()
+        return await original(command, timeout=timeout)
 
     setattr(engine, "propose", propose)  # noqa: B010
