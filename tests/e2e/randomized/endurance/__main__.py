@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.lab.lab import missing
@@ -21,11 +22,14 @@ from tests.support.lab.environment import GROUP, MANIFEST, PORT, VIP, VIP6, Fail
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.remote_site import SLOW_WAN, start_two_sites
 
+DEFAULT_LOADS = tuple(name for name in LOADS if name != "store")
+"""The load ``store`` measures the capacity of the host, so bench/store_load.py runs it."""
 
-def main() -> int:
+
+def main(loads: Sequence[str] = DEFAULT_LOADS) -> int:
     parser = argparse.ArgumentParser(description="Overload, and nothing may move.")
     parser.add_argument("--minutes", type=float, default=10.0, help="of each load")
-    parser.add_argument("--only", default=",".join(LOADS), help="loads, with commas between")
+    parser.add_argument("--only", default=",".join(loads), help="loads, with commas between")
     parser.add_argument("--profile", default="default", choices=("default", "fast", "wan"))
     parser.add_argument("--timing", action="append", default=[], metavar="FIGURE=TIME", help="as ttl=400ms; repeatable")
     options = parser.parse_args()
