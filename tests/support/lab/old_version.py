@@ -6,6 +6,7 @@ import fcntl
 import hashlib
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -61,7 +62,7 @@ def _install(revision: str, directory: Path, current_lock: bytes) -> None:
     archive = subprocess.run(["git", "-C", ROOT, "archive", revision], capture_output=True, check=True).stdout
     subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
     inside = ("env", "-C", str(source))
-    if (source / "requirements.lock").read_bytes() == current_lock:
+    if _pins((source / "requirements.lock").read_bytes()) <= _pins(current_lock):
         # A path in a .pth file is not searched for further .pth files, so the current hasys stays invisible.
         venv.create(environment, symlinks=True)
         (packages,) = environment.glob("lib/python*/site-packages")
@@ -71,6 +72,10 @@ def _install(revision: str, directory: Path, current_lock: bytes) -> None:
         run(*inside, f"VENV={environment}", f"PYTHON={sys.executable}", "APT=", "sh", "tools/setup.sh", timeout=1200)
     loaded = _evaluate(environment, _module_in(source, _NATIVE_MODULES), "__file__")
     assert Path(loaded).is_relative_to(source), f"the old environment loads {loaded}"
+
+
+def _pins(lock: bytes) -> set[bytes]:
+    return set(re.findall(rb"^[\w.\[\],-]+==\S+", lock, re.M))
 
 
 def python(environment: Path) -> str:
