@@ -54,8 +54,8 @@ page: $(STAMP) web $(HELP)  ## run the demo in the web manager, where you inject
 	@sh tools/debian.sh $(APT_DEMO)
 	@$(BIN)/hasys demo --manager
 
-# Under these two targets an unexpected skip is a failure: see tests/skips.py.
-test test-all: export HASYS_STRICT_SKIPS := 1
+# An unexpected skip is a failure: see tests/skips.py.
+test: export HASYS_STRICT_SKIPS := 1
 
 test: $(STAMP)  ## run everything that CI runs, including a short test of every feature (root)
 	@sh tools/debian.sh $(APT) $(PACEMAKER) $(PATRONI) chromium-headless-shell
@@ -63,38 +63,13 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target SIDES=1 fast sources
 	@$(MAKE) --no-print-directory --keep-going lab browser overload
 
-SUITES := deep long matrix-etcd databases shares arbiter monitoring modules sdk ansible install-test manual vm-test \
-	package-test arm64 \
-	selinux \
-	wine lifecycle chaos disasters restarts silences endurance directories postgresql-faults postgresql-versions \
-	oldkernel \
-	promotable \
-	host-networks sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips old-systems
-# The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
-ARGS_lifecycle         := --minutes 4
-ARGS_chaos             := --minutes 2
-ARGS_disasters         := --minutes 2
-ARGS_restarts          := --times 12
-ARGS_silences          := --times 10
-ARGS_endurance         := --minutes 0.5
-ARGS_postgresql-faults := --minutes 2
-ARGS_linearize         := --minutes 1
-ARGS_linearize-etcd    := --minutes 1
-ARGS_kills             := --times 20
-ARGS_powercuts         := --times 10
-ARGS_fuzz              := --seconds 10
+# tools/checks/steps.py lists the steps of these two targets. Each skips what has passed on the same commit.
+release-check: test-setup  ## test every feature once, as a release requires (root, hours); STEPS="deep long" ARGS=--status
+	@$(BIN)/python -m tools.checks release $(STEPS) --make "$(MAKE)" $(ARGS)
 
-test-all: export TIMES ?= 2
-test-all: export SWITCHOVERS ?= 10
-test-all: export HASYS_MOVES ?= 6
-test-all: export HASYS_ARCHIVE_MOVES ?= 6
-test-all: export HASYS_RESTORE_MINUTES ?= 2
-test-all: export HASYS_RESTORE_POINTS ?= 3
-test-all: export HASYS_MEGABYTES ?= 200
-test-all: $(STAMP)  ## run every suite that `make test` omits, and print a summary (root, hours); SUITES="deep long"
-	@sh tools/debian.sh $(APT)
+test-all: test-setup  ## run the suites that `make test` omits, oldest result first (root); ARGS="--minutes 480" SUITES="deep long"
 	@sh tools/postgresql.sh $(POSTGRESQL_VERSIONS)
-	@sh tools/suites.sh "$(MAKE)" $(SUITES)
+	@$(BIN)/python -m tools.checks rotation $(SUITES) --make "$(MAKE)" $(ARGS)
 
 # The clusters of `make lab` have one-second leases, and three of them saturate two cores. These two targets therefore
 # run before the lab, in parallel with each other.
@@ -155,6 +130,9 @@ linearize: test-setup  ## suite: check that real stores are linearizable under f
 linearize-etcd: test-setup  ## suite: check linearizability with etcd as the store (long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.chaos.linearize --etcd $(ARGS)
 
+planted-bugs: test-setup  ## suite: the tests must detect one-line bugs in a copy of the sources (root); ARGS="epoch-ignored"
+	@$(BIN)/python -m tests.planted_bugs $(ARGS)
+
 fuzz: $(STAMP)  ## suite: coverage-guided fuzzing of every decoder (long); ARGS="--seconds 600 manifest lease"
 	@$(BIN)/pip install -qq --disable-pip-version-check --no-deps --require-hashes -r tests/fuzz/requirements.txt
 	@$(BIN)/python -m tests.fuzz $(ARGS)
@@ -188,7 +166,7 @@ directories: test-setup  ## suite: random faults of replicated directory workers
 
 databases: test-setup  ## suite: failovers and switchovers of real databases while a client writes (root, long); TIMES=20 MINUTES=60 SEED=1 SWITCHOVERS=500
 	@sh tools/debian.sh mariadb-server
-	@HASYS_SWITCHOVERS=$(or $(SWITCHOVERS),500) HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases
+	@HASYS_SWITCHOVERS=$(or $(SWITCHOVERS),500) HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases $(ARGS)
 
 adoption: test-setup  ## suite: repeated and interrupted adoptions from keepalived, Pacemaker and Patroni (root, long); TIMES=20 ARGS="-k patroni"
 	@sh tools/debian.sh $(PACEMAKER) $(PATRONI)
@@ -200,11 +178,11 @@ promotable: test-setup  ## suite: random faults of a promotable Redis and MariaD
 
 shares: test-setup  ## suite: NFS and Samba clients while their share moves to another node (root)
 	@sh tools/debian.sh samba smbclient nfs-ganesha nfs-ganesha-vfs rpcbind libnfs13
-	@$(BIN)/pytest -q tests/e2e/shares
+	@$(BIN)/pytest -q tests/e2e/shares $(ARGS)
 
 monitoring: test-setup  ## suite: the alert rules and the dashboard, checked with Prometheus (root)
 	@sh tools/debian.sh prometheus
-	@$(BIN)/pytest -q tests/e2e/monitoring
+	@$(BIN)/pytest -q tests/e2e/monitoring $(ARGS)
 
 MODULES := hasys/modules/library/*/test.yaml
 
@@ -232,7 +210,8 @@ postgresql-versions: test-setup  ## suite: the PostgreSQL tests on each major ve
 	@sh tools/postgresql.sh $(POSTGRESQL_VERSIONS)
 	@sh tools/pgbackrest.sh
 	@failed=; for version in $(POSTGRESQL_VERSIONS); do \
-		[ -d /usr/lib/postgresql/$$version/bin -o -d /opt/hasys-tests/postgresql/$$version ] || continue; \
+		[ -d /usr/lib/postgresql/$$version/bin -o -d /opt/hasys-tests/postgresql/$$version ] || \
+			{ failed="$$failed $$version(missing)"; continue; }; \
 		echo "PostgreSQL $$version"; \
 		HASYS_POSTGRESQL=$$version $(BIN)/pytest -q tests/integration/postgresql/kernel \
 			tests/e2e/two_nodes/test_two_nodes_postgresql.py $(ARGS) || failed="$$failed $$version"; \
@@ -260,7 +239,8 @@ overload: test-setup  ## suite: the tests that saturate this machine or need it 
 
 deep: test-setup  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
 	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient mariadb-server bc $(PACEMAKER) $(PATRONI) \
-		redis-server tgt qemu-utils qemu-block-extra
+		redis-server tgt qemu-utils qemu-block-extra chromium-headless-shell
+	@sh tools/postgresql.sh 17
 	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance tests/integration/node $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 
@@ -297,27 +277,27 @@ matrix: test-setup  ## suite: every test that proves a row of docs/development/m
 
 install-test: test-setup  ## suite: install, use and remove the packages on bare Debian machines (root, long); ARGS="--suite trixie"
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
-	@$(BIN)/python -m tools.packages deb
+	@$(BIN)/python -m tools.packages --reuse deb
 	@$(BIN)/pytest -q -s tests/e2e/install $(ARGS)
 
 package-test: test-setup  ## suite: install, upgrade and remove hasys and hasys-python with apt and dnf (root, micromamba, long)
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils rpm createrepo-c
-	@$(BIN)/python -m tools.packages deb rpm python
+	@$(BIN)/python -m tools.packages --reuse deb rpm python
 	@$(BIN)/pytest -q -s tests/e2e/packages $(ARGS)
 
 arm64: test-setup  ## suite: a failover of two emulated nodes that run the ARM64 packages (root, QEMU, micromamba, long)
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils qemu-system-arm kmod cpio
-	@$(BIN)/python -m tools.packages deb python --machine aarch64
+	@$(BIN)/python -m tools.packages --reuse deb python --machine aarch64
 	@$(BIN)/pytest -q -s tests/e2e/arm64 $(ARGS)
 
 manual: test-setup  ## suite: run the commands of the tutorial and the guides on Debian machines (root, long); ARGS="-k backup"
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
-	@$(BIN)/python -m tools.packages deb
+	@$(BIN)/python -m tools.packages --reuse deb
 	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
 
 host-networks: test-setup  ## suite: firewalld, ufw, NetworkManager, systemd-networkd, Docker; bonds, VLANs and bridges (root, long)
 	@sh tools/debian.sh $(GUESTS) dpkg-dev elfutils
-	@$(BIN)/python -m tools.packages deb
+	@$(BIN)/python -m tools.packages --reuse deb
 	@$(BIN)/pytest -q -s tests/e2e/host_networks tests/e2e/vm/test_stacked_interfaces.py $(ARGS)
 
 old-systems: test-setup  ## suite: replicated directories on Linux 5.10, and hasys on glibc 2.28 (root, QEMU, long); ARGS="-k glibc"
@@ -328,7 +308,7 @@ old-systems: test-setup  ## suite: replicated directories on Linux 5.10, and has
 
 vm-test: test-setup  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
 	@sh tools/debian.sh $(GUESTS) mariadb-server dpkg-dev elfutils qemu-utils qemu-block-extra
-	@$(BIN)/python -m tools.packages deb
+	@$(BIN)/python -m tools.packages --reuse deb
 	@$(BIN)/pytest -q -s tests/e2e/vm $(ARGS)
 
 oldkernel: test-setup  ## suite: failover in Debian 11 guests with cgroup v1 and v2 (root, QEMU, micromamba, long); ARGS="-k legacy"
@@ -364,6 +344,13 @@ korean: $(STAMP)  ## tool: add new messages to the Korean catalog, hasys/locale/
 pythons: test-setup  ## suite: the lock file, fast tests and demo with each Python found (root, long); PYTHON="python3.12 /opt/py/bin/python3.14"
 	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py pythons
 
+NEWEST_PYTHON = $(shell sed -n 's/.*Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml | tail -n 1)
+NEWEST_PREFIX = /opt/hasys-tests/python/$(NEWEST_PYTHON)
+
+newest-python:  ## suite: the same with only the newest supported Python, from conda-forge (root, micromamba)
+	@[ -x $(NEWEST_PREFIX)/bin/python ] || micromamba create -q -y -p $(NEWEST_PREFIX) -c conda-forge python=$(NEWEST_PYTHON)
+	@$(MAKE) --no-print-directory pythons PYTHON=$(NEWEST_PREFIX)/bin/python
+
 lowest newest: test-setup
 	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py $@
 
@@ -387,7 +374,7 @@ sdk: test-setup $(NODE)  ## suite: build the Python, Node.js and Go clients in d
 
 wine: test-setup  ## suite: the command line, a witness and the web manager with Python for Windows, under Wine (root, long)
 	@$(BIN)/mypy --platform win32 --follow-imports silent hasys/portable
-	@$(BIN)/python -m tools.packages wheel
+	@$(BIN)/python -m tools.packages --reuse wheel
 	@VENV=$(VENV) sh tools/wine.sh dist/windows/*.whl
 	@$(BIN)/pytest -q tests/e2e/windows $(ARGS)
 

@@ -16,7 +16,7 @@ pytest.register_assert_rewrite("tests.support")  # It must precede the first imp
 
 from tests.support import loops  # noqa: E402
 
-pytest_plugins = ["tests.skips", "tests.smoke"]
+pytest_plugins = ["tests.results", "tests.sample", "tests.skips", "tests.smoke"]
 
 settings.register_profile(
     "any-machine",

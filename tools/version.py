@@ -131,11 +131,19 @@ def commit_release(version: Version, root: Path = ROOT) -> None:
     text, found = _UNRELEASED_HEADING.subn(heading, changelog.read_text("utf-8"), count=1)
     if not found:
         raise SystemExit("version: CHANGELOG.md has no section '## Unreleased'; describe the changes first")
+    _require_release_check(root)
     changelog.write_text(text, "utf-8")
     levels.write_text(levels.read_text("utf-8").replace("| unreleased |", f"| {version} |"), "utf-8")
     write_version(root, version)
     body = "Builds recognize a release by this subject. CHANGELOG.md lists the changes."
     _git(root, "commit", "--quiet", "--all", "-m", _RELEASE_SUBJECT.format(version), "-m", body)
+
+
+def _require_release_check(root: Path) -> None:
+    from tools.checks.steps import unfinished_release_steps  # A build cannot import it.
+
+    if steps := unfinished_release_steps(root):
+        raise SystemExit(f"version: run 'make release-check' first; not passed on these sources: {', '.join(steps)}")
 
 
 def _read_clone(root: Path) -> Source:

@@ -4,6 +4,7 @@ feature.
 
 from __future__ import annotations
 
+import fnmatch
 import itertools
 import os
 import re
@@ -13,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests import ROOT, smoke
+from tests import ROOT, sample, smoke
 from tests.proofs import proofs
-from tests.support.makefile import dry_run, pytest_runs
+from tests.support.makefile import PytestRun, dry_run, pytest_runs
 
 VM_ONLY_CLAIMS = {"row-32"}
 """The claims that can be tested only in a VM, so ``make test`` has no test for them. row-32 pauses an entire
@@ -23,11 +24,11 @@ machine.
 """
 NON_SUITE_TARGETS = {
     "help", "setup", "demo", "page", "proto", "korean", "lock", "packages", "pictures", "clean", "test", "test-all",
-    "bench", "bench-store", "bench-databases", "suites", "e2e", "screenshots",
+    "bench", "bench-store", "bench-databases", "suites", "e2e", "screenshots", "release-check",
 }  # fmt: skip
 SUBSET_TARGETS = {
     "unit", "integration", "kernel", "etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql",
-    "two-nodes", "upgrade", "adoption",
+    "two-nodes", "upgrade", "adoption", "newest-python",
 }  # fmt: skip
 """The targets that only select a subset of the tests that other targets run."""
 
@@ -124,8 +125,8 @@ def test_unexpected_skip_fails_strict_run(tmp_path: Path, strict: str, status: i
     assert (result.returncode, summary in result.stdout) == (status, True), result.stdout + result.stderr
 
 
-@pytest.mark.parametrize("target", ["test", "test-all"])
-def test_both_targets_enable_strict_skips(target: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("target", ["test", "test-all", "release-check"])
+def test_main_targets_enable_strict_skips(target: str, tmp_path: Path) -> None:
     """Replace the recursive make with a stub that prints the setting.
 
     A dry run executes only the lines that call make.
@@ -138,16 +139,18 @@ def test_both_targets_enable_strict_skips(target: str, tmp_path: Path) -> None:
     assert set(re.findall(r"^strict=.*", output, re.M)) == {"strict=1"}
 
 
-@pytest.mark.parametrize(("suites", "status"), [(["one", "broken", "two"], 1), (["one", "two"], 0)])
-def test_make_test_all_continues_after_failure_and_reports_it(tmp_path: Path, suites: list[str], status: int) -> None:
-    (tmp_path / "Makefile").write_text(
-        "ARGS_two = --short\none two:\n\t@echo ran $@ $(ARGS)\nbroken:\n\t@false\n",
-    )
-    result = subprocess.run(
-        ["sh", ROOT / "tools/suites.sh", "make", *suites],
-        cwd=tmp_path, env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert result.returncode == status
-    assert re.findall(r"^ran .*", result.stdout, re.M) == ["ran one", "ran two --short"]
-    results = re.findall(r"^(passed|FAILED) +\d+ s +(\w+)$", result.stdout, re.M)
-    assert results == [("FAILED" if suite == "broken" else "passed", suite) for suite in suites]
+def test_release_check_samples_every_suite_of_a_feature() -> None:
+    platforms = {"arbiter", "arm64", "host_networks", "old_systems", "oldkernel"}  # They only rotate.
+    directories = {path.parent.name for path in ROOT.glob("tests/e2e/*/__init__.py")}
+
+    def omitted_by(target: str) -> set[str]:
+        return directories - set(re.findall(r"tests/e2e/(\w+)\s", dry_run(target)))
+
+    assert omitted_by("release-check") == platforms
+    assert omitted_by("test") == platforms | set(sample.CHOSEN)
+
+
+def test_every_pattern_of_the_sample_names_a_test() -> None:
+    files = {str(path.relative_to(ROOT)) for pattern in sample.PATTERNS for path in ROOT.glob(pattern.split("::")[0])}
+    ids = PytestRun(("tests",), "", ()).collect(files)
+    assert [pattern for pattern in sample.PATTERNS if not fnmatch.filter(ids, pattern)] == []

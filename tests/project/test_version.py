@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import zipfile
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -17,6 +18,8 @@ from packaging.version import Version as Pep440Version
 import hasys
 from tests import ROOT
 from tools import version as versioning
+from tools.checks import steps
+from tools.checks.results import Result, committed_tree, step_log
 from tools.version import Version, build_version, commit_release
 
 NOON = 1_767_268_800
@@ -38,6 +41,11 @@ class Repository:
         self.git("commit", "--all", "--allow-empty", "-m", 'area: say "hello"', timestamp=timestamp)
         return build_version(self.root)
 
+    def release(self, passed: Iterable[str] = steps.RELEASE) -> None:
+        for step in passed:
+            step_log(self.root, str(committed_tree(self.root)), f"release.{step}").append(Result(True, 1))
+        commit_release(RELEASE, self.root)
+
     def edit(self, timestamp: int) -> Version:
         (self.root / "CHANGELOG.md").write_text(f"## Unreleased\n\n{timestamp}\n")
         os.utime(self.root / "CHANGELOG.md", (timestamp, timestamp))
@@ -58,6 +66,7 @@ class Repository:
 def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Repository:
     """Return a repository with one commit, which precedes the release 0.2.0."""
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", os.devnull)
+    monkeypatch.setenv("HASYS_RESULTS", str(tmp_path / "results"))
     root = tmp_path / "repository"
     files = {
         name: (ROOT / name).read_text("utf-8")
@@ -102,7 +111,7 @@ def test_every_build_upgrades_the_previous_one(repository: Repository, manager: 
     versions += [repository.commit(NOON), repository.commit(NOON)]  # A rebase.
     versions += [repository.commit(NOON - 3600)]  # A wrong clock.
     versions += [repository.edit(NOON), repository.edit(NOON + 60), repository.commit(NOON + 120)]
-    commit_release(RELEASE, repository.root)
+    repository.release()
     versions += [build_version(repository.root), Version((0, 2, 0), None, "unknown")]
     versions += [repository.edit(NOON), repository.commit(NOON), repository.commit(NOON), Version((0, 2, 1))]
     assert RELEASE in versions
@@ -122,7 +131,7 @@ def test_notations(repository: Repository) -> None:
 def test_incomplete_history_gives_the_same_version(repository: Repository, method: str, stage: str) -> None:
     repository.commit(NOON + 60)
     if stage != "before":
-        commit_release(RELEASE, repository.root)
+        repository.release()
     if stage == "after":
         assert str(repository.commit(4_102_444_800 - 1)) == "0.2.1.dev20991231235959"
     assert build_version(repository.export(method)) == build_version(repository.root)
@@ -152,7 +161,7 @@ def test_clone_can_be_built_without_git(repository: Repository, monkeypatch: pyt
 
 
 def test_release_dates_the_changelog_and_names_the_levels(repository: Repository) -> None:
-    commit_release(RELEASE, repository.root)
+    repository.release()
     assert (repository.root / "CHANGELOG.md").read_text().startswith("## 0.2.0 (20")
     assert (repository.root / "docs/reference/levels.md").read_text() == "| 0.2.0 | 20 |\n"
     assert build_version(repository.root) == RELEASE
@@ -163,16 +172,23 @@ def test_release_dates_the_changelog_and_names_the_levels(repository: Repository
     [("0.2.0", "not higher"), ("0.1.9", "not higher"), ("0.3.0.dev1", "form"), ("0.3.0", "section")],
 )
 def test_invalid_release_is_refused(repository: Repository, version: str, error: str) -> None:
-    commit_release(RELEASE, repository.root)
+    repository.release()
     with pytest.raises(SystemExit, match=error):
         commit_release(Version.parse(version), repository.root)
     assert build_version(repository.root) == RELEASE
 
 
+def test_release_is_refused_until_every_step_of_the_release_check_has_passed(repository: Repository) -> None:
+    before = build_version(repository.root)
+    with pytest.raises(SystemExit, match=r"make release-check.*: vm-test$"):
+        repository.release(set(steps.RELEASE) - {"vm-test"})
+    assert build_version(repository.root) == before
+
+
 def test_release_of_dirty_tree_is_refused(repository: Repository) -> None:
     repository.edit(NOON)
     with pytest.raises(SystemExit, match="uncommitted"):
-        commit_release(RELEASE, repository.root)
+        repository.release()
 
 
 def _build(root: Path, hook: str, output: Path) -> Path:

@@ -22,6 +22,7 @@ def main() -> None:
     )
     parser.add_argument("--machine", default=platform.machine(), choices=list(deb.ARCHITECTURES), help="processor")
     parser.add_argument("--check", action="store_true", help="check the .deb with lintian (takes minutes)")
+    parser.add_argument("--reuse", action="store_true", help="build nothing if the last build made the same packages")
     arguments = parser.parse_args()
     os.umask(0o022)
     release = Release(str(build_version()), arguments.machine, _source_date_epoch())
@@ -30,6 +31,10 @@ def main() -> None:
     progress = Progress()
     formats = _select_formats(parser, arguments.only, progress)
     builders = {name: builder for name, builder in {"deb": deb, "rpm": rpm}.items() if name in formats}
+    last_build, identity = dist / ".last-build", {release.version, release.machine, "wheel", *formats}
+    if arguments.reuse and last_build.exists() and identity <= set(last_build.read_text("utf-8").split()):
+        return
+    last_build.unlink(missing_ok=True)
     progress(f"building hasys {release.version} for {release.machine}")
 
     progress("writing the man pages and the shell completions")
@@ -56,6 +61,7 @@ def main() -> None:
         for package in (package for package in packages if package.suffix == ".deb"):
             progress("checking the .deb with lintian")
             deb.run_lintian(package)
+    last_build.write_text(" ".join(sorted(identity)), "utf-8")
     progress("done")
     for package in packages:
         print(f"{package.relative_to(ROOT)}  {package.stat().st_size / 2**20:.1f} MiB")

@@ -1,0 +1,67 @@
+"""The tests that the release check adds to ``make test``. ``HASYS_SAMPLE=1`` deselects all others.
+
+Where ``make test`` runs no test of a file, the sample has the file's first test. The suites of :data:`CHOSEN` are too
+slow for that, so their tests are listed by hand.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from fnmatch import fnmatchcase
+
+import pytest
+
+CHOSEN = {
+    "ansible": ("test_collection.py::*",),
+    "databases": (
+        "test_mariadb.py::*",
+        "test_replicated_directory.py::test_d2_mariadb_*WriteThrough*",
+        "test_pooler.py::test_power_loss_of_primary_*",
+        "test_manager_accounts.py::*",
+    ),
+    "install": ("test_quick_start.py::*bookworm*",),
+    "manual": ("test_tutorial.py::test_first_cluster",),
+    "modules": ("test_three_commands.py::*mariadb*", "test_kvm.py::*", "test_ocf_modules.py::*"),
+    "monitoring": ("test_alerts.py::*",),
+    "packages": ("test_package_managers.py::*dnf-bullseye*",),
+    "promotable": ("test_faults.py::*mariadb*",),
+    "sdk": ("test_examples.py::*",),
+    "shares": ("test_nfs.py::*", "test_smb.py::*", "test_netbios.py::test_name_follows_*"),
+    "vm": (
+        "test_volume_mariadb.py::*",
+        "test_volume_recovery.py::*",
+        "test_watchdog.py::test_crash_looping_guard_*",
+        "test_load_balancer_cluster.py::*",
+        "test_selinux.py::test_confined_mariadb_*",
+    ),
+    "windows": ("test_wine.py::*",),
+}
+"""Patterns of node ids, by their directory in tests/e2e."""
+ADDED: tuple[str, ...] = ()
+"""Further patterns below tests/, for tests that guard against a loss of data and are not the first of their file."""
+PATTERNS = (
+    *(f"tests/e2e/{directory}/{pattern}" for directory, patterns in CHOSEN.items() for pattern in patterns),
+    *(f"tests/{pattern}" for pattern in ADDED),
+)
+
+
+def _is_in_make_test(item: pytest.Item) -> bool:
+    marks = {mark.name for mark in item.iter_markers()}
+    return bool(marks & {"smoke", "exclusive"}) or not marks & {"deep", "long"}
+
+
+def _sample(items: Sequence[pytest.Item]) -> Iterator[pytest.Item]:
+    covered = {item.path for item in items if _is_in_make_test(item)}
+    listed_by_hand = tuple(f"tests/e2e/{directory}/" for directory in CHOSEN)
+    for item in items:
+        is_first = item.path not in covered and not item.nodeid.startswith(listed_by_hand)
+        if is_first or any(fnmatchcase(item.nodeid, pattern) for pattern in PATTERNS):
+            covered.add(item.path)
+            yield item
+
+
+@pytest.hookimpl(tryfirst=True)  # It must see the tests that -m deselects.
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    if os.environ.get("HASYS_SAMPLE") == "1" and "PYTEST_CURRENT_TEST" not in os.environ:
+        items[:] = list(_sample(items))

@@ -1,0 +1,1 @@
+"""Run the release check or the rotating suites, and keep their results."""

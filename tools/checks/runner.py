@@ -1,0 +1,95 @@
+"""Run steps one after another, record their results, and skip what has passed on the same source tree."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tools.checks.results import STEP_VARIABLE, Result, StepLog, committed_tree, latest_outcome, step_log
+from tools.checks.steps import SIZES
+
+_INHERITED_SETTINGS = ("MAKE", "MFLAGS", "PYTEST_", "HASYS_", "ARGS", "MARKS", "MINUTES", "SEED", "SUITES", "STEPS")
+"""The prefixes of the variables that could change which tests a step runs."""
+_HOST_SETTINGS = ("HASYS_VM_", "HASYS_ROOTS")
+
+
+@dataclass(frozen=True, slots=True)
+class Runner:
+    """The steps of the release check or of the rotation, on one source tree."""
+
+    root: Path
+    tree: str
+    kind: str
+    """``release`` or ``rotation``."""
+    steps: Mapping[str, str]
+    make: str = "make"
+
+    def log(self, name: str) -> StepLog:
+        return step_log(self.root, self.tree, f"{self.kind}.{name}")
+
+    def pending(self, names: Sequence[str]) -> list[str]:
+        """Return the steps that have not passed on this tree, in the order in which they should run.
+
+        The rotation begins with the oldest result. The release check begins with what failed last time, because
+        another fix would void every other result.
+        """
+
+        def rank(name: str) -> float:
+            latest = latest_outcome(self.root, f"{self.kind}.{name}")
+            if self.kind == "release":
+                return latest is None or latest.passed
+            return latest.time if latest else 0
+
+        return sorted((name for name in names if not self.log(name).has_passed()), key=rank)
+
+    def call_make(self, name: str, *options: str) -> bool:
+        """Run the command of a step, and return whether it succeeded."""
+        environment = {
+            key: value
+            for key, value in os.environ.items()
+            if key.startswith(_HOST_SETTINGS) or not key.startswith(_INHERITED_SETTINGS)
+        }
+        environment |= {"HASYS_STRICT_SKIPS": "1", STEP_VARIABLE: str(self.log(name).path)}
+        environment |= {} if name == "test" else SIZES
+        arguments = self.steps[name].format(seed=int(self.tree[:6], 16))
+        print(f"==== make {arguments}", flush=True)
+        command = [self.make, "--no-print-directory", *options, *shlex.split(arguments)]
+        return subprocess.run(command, cwd=self.root, env=environment, check=False).returncode == 0
+
+    def run(self, name: str) -> bool:
+        """Run a step, record its result, and return whether it passed."""
+        began = time.monotonic()
+        try:
+            passed = self.call_make(name)
+        finally:
+            if committed_tree(self.root) != self.tree:
+                self.log(name).path.unlink(missing_ok=True)
+                raise SystemExit(f"checks: files changed during '{name}', so its results are void; see 'git status'")
+        self.log(name).append(Result(passed, time.monotonic() - began))
+        return passed
+
+    def summary(self, *, lists_files: bool = False) -> Iterator[str]:
+        """Yield a line for each step, and for each test file that has ever failed on this tree."""
+        for name in self.steps:
+            log = self.log(name)
+            if outcome := log.outcome():
+                yield _format(outcome, name)
+            elif earlier := latest_outcome(self.root, f"{self.kind}.{name}"):
+                day = time.strftime("%F", time.gmtime(earlier.time))
+                yield f"{'to do':<17}{name} ({'passed' if earlier.passed else 'FAILED'} on other sources, {day})"
+            else:
+                yield f"{'to do':<17}{name}"
+            failed = {(result.file, result.selection) for result in log.read() if not result.passed}
+            for key, result in sorted(log.files().items()):
+                if lists_files or key in failed:
+                    remark = " (FLAKY: it failed on the same sources)" if result.passed and key in failed else ""
+                    yield _format(result, f"  {result.file}{remark}")
+
+
+def _format(result: Result, name: str) -> str:
+    return f"{'passed' if result.passed else 'FAILED'} {result.seconds:6.0f} s  {name}"

@@ -1,0 +1,69 @@
+"""The steps of the release check, and the rotating suites. Each is the argument list of one ``make`` command.
+
+``HASYS_SAMPLE=1`` limits a suite to the tests that tests/sample.py selects. ``{seed}`` is derived from the source tree,
+so each release tries new histories, and a failure can be repeated.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tools.checks.results import committed_tree, step_log
+
+RELEASE = {
+    "test": "test",
+    "planted-bugs": "planted-bugs",
+    "upgrade-0.3.0": "upgrade HASYS_OLD=5144097a",
+    "upgrade-0.2.0": "upgrade HASYS_OLD=43edfad3 ARGS='-k rolling_upgrade_keeps'",
+    **{
+        suite: f"{suite} HASYS_SAMPLE=1"
+        for suite in (
+            "deep", "long", "databases", "promotable", "modules", "shares", "monitoring", "sdk", "ansible",
+            "package-test", "install-test", "manual", "vm-test", "wine",
+        )
+    },
+    "postgresql-versions": "postgresql-versions POSTGRESQL_VERSIONS='13 18' "
+    "ARGS=\"-m 'not (deep or long)' -k 'test_promotion.py or test_rejoin.py or test_slots.py'\"",
+    "newest-python": "newest-python",
+    "lifecycle": "lifecycle ARGS='--minutes 6 --seed {seed}'",
+    "postgresql-faults": "postgresql-faults ARGS='--minutes 0.5 --seed {seed}'",
+    "sim": "sim ARGS='--minutes 1 --seed {seed}'",
+    "powercuts": "powercuts ARGS='--times 5 --seed {seed}'",
+}  # fmt: skip
+
+ROTATION = {
+    **{
+        suite: suite
+        for suite in (
+            "deep", "long", "matrix-etcd", "databases", "shares", "arbiter", "monitoring", "modules", "sdk", "ansible",
+            "install-test", "manual", "vm-test", "package-test", "arm64", "selinux", "wine", "directories",
+            "postgresql-versions", "oldkernel", "promotable", "host-networks", "sim", "sim-leases", "pythons", "lowest",
+            "newest", "pips", "old-systems", "planted-bugs",
+        )
+    },
+    "histories": "histories TIMES=30 HASYS_TIMES=30",
+    "lifecycle": "lifecycle ARGS='--minutes 20 --seed {seed}'",
+    "chaos": "chaos ARGS='--minutes 2 --seed {seed}'",
+    "disasters": "disasters ARGS='--minutes 2'",
+    "restarts": "restarts ARGS='--times 12'",
+    "silences": "silences ARGS='--times 10'",
+    "endurance": "endurance ARGS='--minutes 0.5'",
+    "postgresql-faults": "postgresql-faults ARGS='--minutes 2 --seed {seed}'",
+    "linearize": "linearize ARGS='--minutes 1 --seed {seed}'",
+    "linearize-etcd": "linearize-etcd ARGS='--minutes 1 --seed {seed}'",
+    "kills": "kills ARGS='--times 20 --seed {seed}'",
+    "powercuts": "powercuts ARGS='--times 10 --seed {seed}'",
+    "fuzz": "fuzz ARGS='--seconds 10'",
+}  # fmt: skip
+
+SIZES = {
+    "TIMES": "2", "HASYS_TIMES": "2", "SWITCHOVERS": "10", "HASYS_MOVES": "6", "HASYS_ARCHIVE_MOVES": "6",
+    "HASYS_RESTORE_MINUTES": "2", "HASYS_RESTORE_POINTS": "3", "HASYS_MEGABYTES": "200",
+}  # fmt: skip
+"""The repetitions and sizes of every step but ``test``. A suite that is started by its own name has its full size."""
+
+
+def unfinished_release_steps(root: Path) -> list[str]:
+    """Return the steps that have not passed on exactly the files below ``root``."""
+    tree = committed_tree(root)
+    return [name for name in RELEASE if tree is None or not step_log(root, tree, f"release.{name}").has_passed()]
