@@ -24,6 +24,8 @@ from tests.support.messages import has_message
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 CLIENT_PAUSE_SECONDS = 0.01
+MAX_MISSED_SECONDS = 2.0
+"""Less than the 3 s after which hasys replaces a synchronous standby, so that no handover relies on that timeout."""
 HAPROXY_FALL_SECONDS = 10.0
 """The time after which HAProxy has noticed a check that keeps failing."""
 USER_SETTINGS = (
@@ -37,7 +39,7 @@ def measure(writer: Writer, action: Callable[[], object]) -> float:
     action()
     writer.assert_undisturbed(start)
     missed = writer.longest_gap(start) - CLIENT_PAUSE_SECONDS
-    if missed > adoption.MAX_MISSED_SECONDS:
+    if missed > MAX_MISSED_SECONDS:
         print(
             f"missed {missed * 1000:.0f} ms; slow commits waited for",
             *(row[1] for row in writer.events("waiting", start)),
@@ -81,7 +83,7 @@ def test_repeated_adoptions_keep_every_server_and_session(is_synchronous: bool) 
         assert patroni.query("n1", "table cache") == "42"
         for name, times in missed.items():
             print(f"{name}: median {statistics.median(times) * 1000:.0f} ms, longest {max(times) * 1000:.0f} ms")
-        assert max(missed["adoption"] + missed["reversal"]) <= adoption.MAX_MISSED_SECONDS
+        assert max(missed["adoption"] + missed["reversal"]) <= MAX_MISSED_SECONDS
 
 
 @pytest.mark.long
