@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hasys.api.schema import string_formats
-from hasys.importing.patroni.server_checks import ServerFinder, check_server
+from hasys.importing.patroni.server_checks import ServerFinder, check_server, check_sockets
 from hasys.importing.patroni.settings import Settings
 from hasys.importing.patroni.untranslated import DYNAMIC_KEYS, report, report_remaining
 from hasys.importing.result import ImportResult, parse_nodes, to_dns_label
@@ -63,6 +63,7 @@ def translate(
     result.add_object("Group", group, group_spec)
     data = data_dir or local.text("postgresql", "data_dir")
     spec: dict[str, Any] = {"cluster": _translate_directories(result, local, data_dir)}
+    check_sockets(result, local, shared, data)
     if find_server is not None:
         check_server(result, local, shared, data, address, find_server(spec["cluster"], data))
     if leader:

@@ -39,7 +39,6 @@ def check_server(
     """Raise ``Refused`` if hasys could not run the server, or if clients could not reach it at ``address``."""
     if server is None:
         _check_version(local.text("postgresql", "bin_dir") or shared.text("postgresql", "bin_dir"), data_dir)
-    _check_sockets(result, local, shared, data_dir)
     _check_superuser(result, local, server)
     listen = re.sub(r":[^:\]]*$|[][]", "", local.text("postgresql", "listen"))
     _check_listen_addresses(result, server.listen_addresses if server else listen, address)
@@ -85,7 +84,8 @@ def _check_version(bin_dir: str, data_dir: str) -> None:
         )
 
 
-def _check_sockets(result: ImportResult, local: Settings, shared: Settings, data_dir: str) -> None:
+def check_sockets(result: ImportResult, local: Settings, shared: Settings, data_dir: str) -> None:
+    """Raise ``Refused`` if hasys could not connect to the server, and report a socket that hinders a rewind."""
     key = ("postgresql", "parameters", "unix_socket_directories")
     setting = local.get(*key) or shared.get(*key)
     if setting is None or setting.value is None:
@@ -142,5 +142,12 @@ def _check_listen_addresses(result: ImportResult, hosts: str, address: str) -> N
                 "postgresql.listen to {wildcard}, check pg_hba.conf, and run 'patronictl reload'; or omit --address",
                 address=ipaddress.ip_interface(address).ip,
                 wildcard="*" if ":" in address + hosts else "0.0.0.0",  # noqa: S104  # Only printed.
+            )
+        )
+    elif address and address.partition("/")[0] in split_list(hosts):
+        result.record_behavior_difference(
+            msg(
+                "import_patroni.needs_nonlocal_bind",
+                "postgresql.listen names the virtual IP, which works only if ip_nonlocal_bind is 1 on every node",
             )
         )

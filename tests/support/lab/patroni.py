@@ -71,6 +71,7 @@ class Setup:
     """
     is_synchronous: bool = True
     is_strict: bool = False
+    listens_on_all: bool = True
     has_vip_manager: bool = False
     allows_logical_slots: bool = False
     ttl: int = 8
@@ -175,6 +176,8 @@ class PatroniLab:
         dynamic["postgresql"]["parameters"] = {"max_connections": 57, "shared_buffers": "16MB", "work_mem": "7MB"}
         if self.setup.allows_logical_slots:
             dynamic["postgresql"]["parameters"]["wal_level"] = "logical"
+        if not self.setup.listens_on_all:
+            config["postgresql"]["listen"] = f"{machine.address()}:5432"
         if not self.setup.is_debian:
             self._use_upstream_layout(machine, config)
         machine.run("tee", self.config, feed=yaml.safe_dump(config))

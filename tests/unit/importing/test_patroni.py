@@ -202,7 +202,14 @@ def test_address_on_which_the_server_does_not_listen_is_refused(listen: str, add
 
 @pytest.mark.parametrize("listen", ["0.0.0.0:5432", "*:5432", "0.0.0.0", "0.0.0.0,[::]:5432", "192.0.2.1, 192.0.2.9:1"])
 def test_address_on_which_the_server_listens_is_imported(listen: str) -> None:
-    assert "VirtualIP/shop-db-ip" in specs(translate(f"{LOCAL}  listen: '{listen}'", address="192.0.2.9/24"))
+    result = translate(f"{LOCAL}  listen: '{listen}'", address="192.0.2.9/24")
+    assert "VirtualIP/shop-db-ip" in specs(result)
+    assert has_message("\n".join(result.notes), "import_patroni.needs_nonlocal_bind") == ("192.0.2.9" in listen)
+
+
+def test_adoption_reports_a_socket_in_the_data_directory_too() -> None:
+    result = translate(LOCAL + "  parameters: {unix_socket_directories: .}", find_server=None)
+    assert has_message("\n".join(result.notes), "import_patroni.socket_in_data")
 
 
 def test_change_of_listen_that_patroni_has_not_loaded_does_not_count() -> None:

@@ -1,0 +1,54 @@
+"""Test the move from a real Patroni with ``hasys import``, which restarts the database."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+
+from hasys.lab.shell import LabError, until
+from tests.support.lab.environment import VIP
+from tests.support.lab.patroni import GROUP, TIMEOUT_SECONDS, PatroniLab, Setup, Writer, patroni_lab
+from tests.support.messages import pattern
+
+pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(900)]
+
+
+def import_with_address(patroni: PatroniLab) -> str:
+    options = ("--dynamic=-", "--node=n1", "--node=n2", "--leader=n1", f"--address={VIP}/24")
+    command = patroni.cluster.command("import", "patroni", patroni.config, *options)
+    return patroni.machines["n1"].run(*command, feed=patroni.patronictl("show-config"), timeout=TIMEOUT_SECONDS)
+
+
+def listen_on_all_addresses(patroni: PatroniLab) -> None:
+    """Do what the refusal advises."""
+    for machine in patroni.machines.values():
+        config = yaml.safe_load(machine.run("cat", patroni.config))
+        config["postgresql"]["listen"] = "0.0.0.0:5432"
+        machine.run("tee", patroni.config, feed=yaml.safe_dump(config))
+    patroni.patronictl("reload", GROUP, "--force")
+    file = f"{patroni.config_dir}/postgresql.conf"
+    until(
+        lambda: all("'0.0.0.0'" in machine.run("cat", file) for machine in patroni.machines.values()),
+        TIMEOUT_SECONDS,
+        "Patroni to write the setting",
+        every=0.3,
+    )
+
+
+def test_imported_cluster_is_redundant_and_serves_its_virtual_ip() -> None:
+    """The servers listen on the addresses of their nodes, and have their sockets in the data directory."""
+    with patroni_lab(Setup(is_debian=False, listens_on_all=False)) as patroni:
+        with pytest.raises(LabError, match=pattern("import_patroni.address_not_served")):
+            import_with_address(patroni)
+        listen_on_all_addresses(patroni)
+        manifest = import_with_address(patroni)
+        for node in ("n2", "n1"):
+            patroni.machines[node].run("systemctl", "disable", "--now", patroni.unit, timeout=TIMEOUT_SECONDS)
+        patroni.cluster.apply(manifest)
+        patroni.wait_managed_by_hasys()
+        direct = Writer(patroni, "direct", f"{VIP}:5432", watches=False)
+        patroni.cluster.hasys("switchover", GROUP, "--to", "n2", timeout=TIMEOUT_SECONDS)
+        patroni.wait_managed_by_hasys()
+        for writer in (direct, patroni.writer):
+            writer.wait_for_commit()
+            writer.assert_nothing_lost()
