@@ -27,3 +27,22 @@ test('the form of a service builds its URL once it is complete', () => {
   expect(buildServiceUrl('telegram', { botToken: '1:a', chatId: '-100' })).toBe('tgram://1:a/-100')
   expect(buildServiceUrl('telegram', { botToken: '1:a' })).toBe('')
 })
+
+test('a Korean mobile number gets its country code only on the Korean page', () => {
+  const values = { accountSid: 'AC1', authToken: 't', fromPhone: '+1', toPhones: '010-1234-5678; +82 010 2' }
+  expect(buildServiceUrl('twilio', values, 'ko')).toBe('twilio://AC1:t@+1/+821012345678/+82102')
+  expect(buildServiceUrl('twilio', values, 'en')).toBe('twilio://AC1:t@+1/01012345678/+82102')
+})
+
+test('the secret of Microsoft 365 is escaped', () => {
+  const values = {
+    tenantId: 't',
+    clientId: 'c',
+    clientSecret: 'a~b+c/.',
+    sender: 'ha@example.com',
+    recipients: 'kim@example.com,',
+  }
+  expect(buildServiceUrl('microsoft', values)).toBe(
+    'azure://ha@example.com/t/c/a~b%2Bc%2F./kim%40example.com',
+  )
+})

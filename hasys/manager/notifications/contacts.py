@@ -11,7 +11,7 @@ from pathlib import Path
 from cryptography.fernet import Fernet, InvalidToken
 from google.protobuf.message import Message
 
-from hasys.manager.notifications.channels import apprise_channel, http_request
+from hasys.manager.notifications.channels import apprise_channel, chat_webhook, http_request
 from hasys.manager.notifications.channels.common import SendError, create_tls_context
 from hasys.manager.notifications.rules import check_time_zone, parse_time_of_day
 from hasys.manager.v1 import manager_pb2 as pb
@@ -131,7 +131,7 @@ def check_contact(contact: pb.Contact) -> None:
         case "mail":
             _check_mail(contact.mail)
         case "service":
-            contact.service.name = apprise_channel.service_name(contact.service.url.value)
+            _check_service(contact.service, is_off=contact.off)
         case "webhook":
             http_request.check_url(contact.webhook.url.value)
             contact.webhook.host = http_request.url_origin(contact.webhook.url.value)
@@ -151,6 +151,15 @@ def check_contact(contact: pb.Contact) -> None:
                     "way: choose a channel: mail, service, webhook, syslog, trap or heartbeat",
                 )
             )
+
+
+def _check_service(service: pb.Service, *, is_off: bool) -> None:
+    if chat := chat_webhook.find_service(service.url.value):
+        service.name = chat.name
+        return
+    service.name = apprise_channel.service_name(service.url.value)
+    if not is_off:  # An earlier version may have stored such a number, and that contact can still be disabled.
+        apprise_channel.check_phone_numbers(service.url.value)
 
 
 def _check_authority(pem: str) -> None:

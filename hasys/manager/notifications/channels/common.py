@@ -11,12 +11,18 @@ from hasys.util.verifying_tls import create_verifying_context
 
 TIMEOUT_SECONDS = 20.0
 """The timeout for each network operation of a delivery."""
+CONTENT_STATUSES = (400, 403, 406, 413, 414, 422)
+"""The HTTP statuses with which a server, or a web application firewall in front of it, rejects a text or its size."""
 _MAX_RESPONSE_LENGTH = 300
 """Server responses are truncated to this many characters."""
 
 
 class SendError(HasysError):
     """A message was not delivered. The text is the server's response or the network error."""
+
+
+class ContentRejected(SendError):
+    """The server may have rejected what the message contains, so that no retry of the same message could succeed."""
 
 
 class PartialSendError(SendError):

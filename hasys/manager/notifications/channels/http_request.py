@@ -6,7 +6,14 @@ import http.client
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
-from hasys.manager.notifications.channels.common import TIMEOUT_SECONDS, SendError, create_tls_context, format_response
+from hasys.manager.notifications.channels.common import (
+    CONTENT_STATUSES,
+    TIMEOUT_SECONDS,
+    ContentRejected,
+    SendError,
+    create_tls_context,
+    format_response,
+)
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
@@ -51,6 +58,8 @@ def send_request(
                 url=format_response(response.getheader("Location", "?")),
             )
         )
+    if body and response.status in CONTENT_STATUSES:
+        raise ContentRejected(text)
     if not 200 <= response.status < 300:
         raise SendError(text)
     return text

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 import smtplib
 import socket
 import ssl
@@ -15,6 +16,7 @@ from email.utils import format_datetime, getaddresses
 
 from hasys.manager.notifications.channels.common import (
     TIMEOUT_SECONDS,
+    ContentRejected,
     PartialSendError,
     SendError,
     create_tls_context,
@@ -27,6 +29,8 @@ from hasys.model.coded_messages import msg
 DEFAULT_PORTS = {"starttls": 587, "tls": 465, "none": 25}
 _PLAIN_TEXT_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 """The errors of different OpenSSL versions for a server that answers the TLS handshake in plain text."""
+_MICROSOFT_LOGIN_CODES = re.compile(r"5\d\d\s5\.7\.(30|139)\b")
+_TOO_LARGE = 552
 
 
 class _RecordingSmtp(smtplib.SMTP):
@@ -77,7 +81,7 @@ def send(contact: pb.Contact, message: Message) -> str:
     except smtplib.SMTPRecipientsRefused as error:
         raise SendError("; ".join(_format_rejections(error.recipients))) from None
     except smtplib.SMTPResponseException as error:
-        raise SendError(f"{error.smtp_code} {format_response(error.smtp_error)}") from None
+        raise _convert_rejection(error) from None
     except ssl.SSLError as error:
         if channel.security != "tls" or error.reason not in _PLAIN_TEXT_REASONS:
             raise
@@ -97,6 +101,21 @@ def send(contact: pb.Contact, message: Message) -> str:
     if deferred := {address for address, (code, _) in refused.items() if 400 <= code < 500}:
         raise PartialSendError(response, message.finished_recipients | (set(recipients) - deferred))
     return response
+
+
+def _convert_rejection(error: smtplib.SMTPResponseException) -> SendError:
+    response = f"{error.smtp_code} {format_response(error.smtp_error)}"
+    if _MICROSOFT_LOGIN_CODES.match(response):
+        return SendError(
+            msg(
+                "delivery.microsoft_password_refused",
+                "{output}; if Microsoft 365 no longer accepts a password for this account, add a contact with the "
+                "service 'Email through Microsoft 365'",
+                output=response,
+            )
+        )
+    is_content = isinstance(error, smtplib.SMTPDataError) and error.smtp_code >= 500
+    return ContentRejected(response) if is_content or error.smtp_code == _TOO_LARGE else SendError(response)
 
 
 def _start_tls(server: smtplib.SMTP, context: ssl.SSLContext | None) -> None:

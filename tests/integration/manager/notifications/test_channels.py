@@ -158,6 +158,34 @@ async def test_greylisted_recipient_is_retried_without_duplicates_for_others(
     assert [delivery.state for delivery in await harness.store.deliveries("", 10)] == ["delivered"]
 
 
+class _FilteringMailbox(Mailbox):
+    async def handle_DATA(self, server: SMTP, session: Session, envelope: Envelope) -> str:
+        reply = await super().handle_DATA(server, session, envelope)
+        return "554 5.7.1 spam" if "lottery" in self.mails[-1].get_content() else reply
+
+
+async def test_mail_that_a_filter_rejects_arrives_in_a_short_form(server_context: ssl.SSLContext, ca_pem: str) -> None:
+    mailbox = _FilteringMailbox()
+    async with _mail_server(mailbox, "starttls", server_context) as port:
+        contact = _mail_contact(port, ca_pem)
+        response = await send_in_thread(contact, _message(contact, "lottery"))
+    assert response == english("delivery.shortened", error="554 5.7.1 spam")
+    assert mailbox.mails[-1]["Subject"] == "[Critical] factory/web: GroupFailed"
+
+
+@pytest.mark.parametrize("reply", ["550 5.7.30 Basic authentication is not supported", "535 5.7.139 Unsuccessful"])
+async def test_password_that_microsoft_refuses_points_to_oauth(
+    server_context: ssl.SSLContext, ca_pem: str, monkeypatch: pytest.MonkeyPatch, reply: str
+) -> None:
+    refusal = AuthResult(success=False, handled=False, message=reply)
+    monkeypatch.setattr(f"{__name__}._authenticate", lambda *arguments: refusal)
+    async with _mail_server(Mailbox(), "starttls", server_context) as port:
+        contact = _mail_contact(port, ca_pem)
+        with pytest.raises(SendError) as error:
+            await send_in_thread(contact, _message(contact))
+    assert str(error.value) == english("delivery.microsoft_password_refused", output=reply)
+
+
 # ------------------------------------------------------------ web servers
 Requests = list[tuple[str, dict[str, str], bytes]]
 

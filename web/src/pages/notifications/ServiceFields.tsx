@@ -5,7 +5,7 @@ import { type Secret, SecretSchema, type Service } from '../../generated/hasys/m
 import { useI18n } from '../../i18n/format'
 import { buildServiceUrl, SERVICE_FORMS, type ServiceKind } from './serviceUrls'
 
-const SECRET_FIELDS = ['authToken', 'botToken', 'chatUrl', 'serviceUrl']
+const SECRET_FIELDS = ['authToken', 'botToken', 'chatUrl', 'clientSecret', 'serviceUrl']
 const PLACEHOLDERS: Record<string, string> = {
   accountSid: 'AC…',
   fromPhone: '+1 555 010 0000',
@@ -16,14 +16,14 @@ const PLACEHOLDERS: Record<string, string> = {
 
 /** Render the fields of an SMS or chat service. The stored URL is secret, so it can only be replaced whole. */
 export function ServiceFields({ service, onChange }: { service: Service; onChange: (url: Secret) => void }) {
-  const { t } = useI18n()
+  const { t, language } = useI18n()
   const isStored = service.url?.known ?? false
   const [kind, setKind] = useState<ServiceKind | 'stored'>(isStored ? 'stored' : 'twilio')
   const [values, setValues] = useState<Record<string, string>>({})
   const update = (newKind: typeof kind, newValues: typeof values) => {
     setKind(newKind)
     setValues(newValues)
-    const value = newKind === 'stored' ? '' : buildServiceUrl(newKind, newValues)
+    const value = newKind === 'stored' ? '' : buildServiceUrl(newKind, newValues, language)
     onChange(create(SecretSchema, { known: isStored, value }))
   }
   return (

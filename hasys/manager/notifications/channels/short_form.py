@@ -1,0 +1,40 @@
+"""The short form of a message that a server has rejected. It has names and event reasons, and no free text."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hasys.manager.notifications.message_format import MAX_BRIEF_LENGTH, MAX_INCIDENTS, Message, truncate
+from hasys.manager.translation import translate_text
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
+
+_MAX_REASONS = 3
+
+
+def shorten(message: Message, language: str) -> Message:
+    """Return the short form of a message about incidents. Open and severe incidents come first."""
+    incidents = tuple(map(_without_free_text, message.incidents))
+    ordered = sorted(incidents, key=lambda incident: (incident.over, incident.grade != message.severity))
+    lines = [_summarize(incident) for incident in ordered[:MAX_INCIDENTS]]
+    notice = msg(
+        "notification.shortened",
+        "The full message was rejected. See the web manager for details (incidents: {count}).",
+        count=len(incidents),
+    )
+    text = "\n".join((*lines, translate_text(notice, language)))
+    return replace(message, subject=lines[0], text=text, brief=truncate(text, MAX_BRIEF_LENGTH), incidents=incidents)
+
+
+def _summarize(incident: pb.Incident) -> str:
+    name = "/".join(filter(None, (incident.cluster_name, incident.group or incident.node)))
+    reasons = ", ".join(event.reason for event in incident.events[-_MAX_REASONS:])
+    return f"[{incident.grade}] {name}: {reasons}"
+
+
+def _without_free_text(original: pb.Incident) -> pb.Incident:
+    incident = pb.Incident()
+    incident.CopyFrom(original)
+    for event in incident.events:
+        event.message = event.cause = event.before = event.codes = ""
+    return incident
