@@ -97,7 +97,9 @@ def authenticate(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Authentic
 @pytest.mark.parametrize("user", ["{name}@plant.example", "PLANT\\{name}"])
 def test_domain_users_log_in_with_direct_and_nested_groups(authenticate: Authenticate, server: str, user: str) -> None:
     credentials = (("kim", PASSWORD), ("KIM", PASSWORD), ("홍길동", PASSWORD), ("kim", "wrong"), ("nobody", PASSWORD))
-    assert authenticate(server, user, *credentials) == [["kim", "Plant 1", "operators"]] * 2 + [["홍길동"], None, None]
+    # Domain Users is the primary group, and is itself a member of Users.
+    kim, hong = ["kim", "Domain Users", "Plant 1", "Users", "operators"], ["홍길동", "Domain Users", "Users"]
+    assert authenticate(server, user, *credentials) == [kim, kim, hong, None, None]
 
 
 def test_account_error_is_reported_only_when_password_is_correct(authenticate: Authenticate) -> None:

@@ -44,11 +44,27 @@ dn: cn=others,dc=plant
 objectClass: groupOfNames
 cn: others
 member: uid=lee,dc=plant
+
+dn: uid=choi,dc=plant
+objectClass: account
+objectClass: posixAccount
+uid: choi
+cn: Choi
+uidNumber: 1000
+gidNumber: 500
+homeDirectory: /home/choi
+userPassword: horse battery
+
+dn: cn=dba,dc=plant
+objectClass: posixGroup
+cn: dba
+gidNumber: 500
 """
 SLAPD_CONFIG = """\
 include /etc/ldap/schema/core.schema
 include /etc/ldap/schema/cosine.schema
 include /etc/ldap/schema/inetorgperson.schema
+include /etc/ldap/schema/nis.schema
 modulepath /usr/lib/ldap
 moduleload back_mdb
 TLSCertificateFile {certificate}
@@ -114,6 +130,11 @@ async def test_ldap_verifies_password_and_returns_name_and_groups(server: tuple[
     assert await sso.authenticate("KIM", "horse battery") == kim  # Names are case-insensitive.
     for name, password in (("kim", "wrong"), ("kim", ""), ("park", "horse battery"), ("kim,dc=plant", "horse battery")):
         assert await sso.authenticate(name, password) is None
+
+
+async def test_primary_group_counts_although_it_lists_no_members(server: tuple[str, Path], tmp_path: Path) -> None:
+    identity = await configure_sso(tmp_path, *server).authenticate("choi", "horse battery")
+    assert identity == ExternalIdentity("choi", ("dba",))
 
 
 async def test_password_is_sent_to_remote_server_only_after_starttls(

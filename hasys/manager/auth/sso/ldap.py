@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import re
 import ssl
+from contextlib import suppress
 from typing import Any
 
 from ldap3 import AUTO_BIND_NONE, BASE, NONE, Connection, Server, Tls
-from ldap3.core.exceptions import LDAPException, LDAPInvalidCredentialsResult
+from ldap3.core.exceptions import LDAPException, LDAPInvalidCredentialsResult, LDAPOperationResult
+from ldap3.protocol.formatters.formatters import format_sid
 from ldap3.utils.conv import escape_filter_chars
 from ldap3.utils.dn import escape_rdn
 
@@ -22,6 +24,7 @@ from hasys.util.verifying_tls import create_verifying_context
 _TIMEOUT_SECONDS = 5
 _GROUP_FILTER = "(|(member={entry})(uniqueMember={entry})(memberUid={name})(member:1.2.840.113556.1.4.1941:={entry}))"
 """Matches the groups of a user. The last clause finds nested groups and works only in Active Directory."""
+_PRIMARY_GROUP_ATTRIBUTES = ("objectSid", "primaryGroupID", "gidNumber")
 _ACCOUNT_ERRORS = {
     "530": msg("ldap.outside_logon_hours", "the account is not allowed to log in at this time"),
     "531": msg("ldap.workstation_restricted", "the account is not allowed to log in from this machine"),
@@ -107,7 +110,7 @@ class LdapAuthenticator:
         if is_dn:
             match = re.search(r"(\w+)=\{name\}", self._settings.user)
             attributes, search_filter = [match.group(1) if match else "uid"], "(objectClass=*)"
-            connection.search(bind_name, search_filter, BASE, attributes=attributes)
+            connection.search(bind_name, search_filter, BASE, attributes=[*attributes, *_PRIMARY_GROUP_ATTRIBUTES])
         else:  # kim@example.com or PLANT\kim; the userPrincipalName may differ
             attributes, short_name = (
                 ["userPrincipalName", "sAMAccountName"],
@@ -117,7 +120,7 @@ class LdapAuthenticator:
             connection.search(
                 self._settings.base,
                 "(|(userPrincipalName={})(sAMAccountName={}))".format(*escaped),
-                attributes=attributes,
+                attributes=[*attributes, *_PRIMARY_GROUP_ATTRIBUTES],
             )
         entries = [item for item in connection.response if item["type"] == "searchResEntry"]
         exact = [item for item in entries if _first_value(item, attributes[0]).casefold() == bind_name.casefold()]
@@ -133,6 +136,7 @@ class LdapAuthenticator:
         search_filter = _GROUP_FILTER.format(
             entry=escape_filter_chars(entries[0]["dn"]), name=escape_filter_chars(name)
         )
+        search_filter = f"(|{search_filter}{_primary_group_clauses(connection, entries[0])})"
         connection.search(self._settings.base, search_filter, attributes=["cn"])
         groups = [item["attributes"]["cn"] for item in connection.response if item["type"] == "searchResEntry"]
         return make_identity(name, (item for cn in groups for item in (cn if isinstance(cn, list) else [cn])))
@@ -140,6 +144,21 @@ class LdapAuthenticator:
     def _create_server(self) -> Server:
         tls = _VerifiedTls(validate=ssl.CERT_REQUIRED, ca_certs_file=self._settings.authority or None)
         return Server(self._settings.server, tls=tls, get_info=NONE, connect_timeout=_TIMEOUT_SECONDS)
+
+
+def _primary_group_clauses(connection: Any, user: Any) -> str:
+    """Return the filters for a user's primary group, which does not list the user, and for the groups around it."""
+    user_sids, group_id = user["raw_attributes"].get("objectSid"), _first_value(user, "primaryGroupID")
+    if not (user_sids and group_id.isdecimal()):
+        number = _first_value(user, "gidNumber")
+        return f"(&(objectClass=posixGroup)(gidNumber={number}))" if number.isdecimal() else ""
+    sid = f"{str(format_sid(user_sids[0])).rpartition('-')[0]}-{group_id}"
+    clauses = [f"(objectSid={escape_filter_chars(sid)})"]
+    with suppress(LDAPOperationResult):  # The user may not be allowed to read the group.
+        connection.search(f"<SID={sid}>", "(objectClass=group)", BASE)  # It can lie outside of the configured base.
+        names = [item["dn"] for item in connection.response if item["type"] == "searchResEntry"]
+        clauses += [f"(member:1.2.840.113556.1.4.1941:={escape_filter_chars(name)})" for name in names]
+    return "".join(clauses)
 
 
 def _first_value(entry: Any, attribute: str) -> str:

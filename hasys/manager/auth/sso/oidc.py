@@ -36,6 +36,10 @@ _MAX_PENDING_LOGINS = 1000
 _ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")
 """Only asymmetric algorithms are accepted, because only the provider has their signing key."""
 _GUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
+_USERINFO_REFUSALS = (400, 401, 403, 404, 405)
+"""The statuses of a userinfo endpoint that does not serve this client. AD FS answers with an empty 401."""
+_REFUSAL_KEY = "hasys:userinfo_status"
+"""The key under which such a status is added to the claims."""
 _CLOCK_LEEWAY_SECONDS = 60
 """The tolerated difference between the provider's clock and the local one."""
 
@@ -120,6 +124,15 @@ class OidcProvider:
                 "to send only the groups that are assigned to this application",
                 user=identity.name,
             )
+        if not identity.groups and _REFUSAL_KEY in claims:
+            return msg(
+                "oidc.userinfo_refused",
+                "the ID token of {user} has no groups, and the userinfo endpoint answered {status}; configure the "
+                "identity provider to put the claim {claim} into the ID token",
+                user=identity.name,
+                status=claims[_REFUSAL_KEY],
+                claim=self._settings.groups,
+            )
         if identity.groups and all(_GUID.fullmatch(group) for group in identity.groups):
             return msg(
                 "oidc.group_ids",
@@ -135,7 +148,7 @@ class OidcProvider:
         try:
             return await asyncio.to_thread(request)
         except requests.RequestException as error:
-            reason = type(error).__name__
+            reason = type(error).__name__ if error.response is None else f"HTTP {error.response.status_code}"
             raise Unavailable(
                 msg(
                     "oidc.provider_unreachable",
@@ -183,8 +196,13 @@ class OidcProvider:
         ).validate(claims)  # fmt: skip
         if "userinfo_endpoint" not in metadata or {self._settings.name, self._settings.groups} <= claims.keys():
             return claims
-        userinfo = session.get(metadata["userinfo_endpoint"], timeout=_REQUEST_TIMEOUT_SECONDS).json()
-        return {**userinfo, **claims} if userinfo.get("sub") == claims["sub"] else claims
+        response = session.get(metadata["userinfo_endpoint"], timeout=_REQUEST_TIMEOUT_SECONDS)
+        if response.status_code in _USERINFO_REFUSALS:
+            return {**claims, _REFUSAL_KEY: response.status_code}
+        response.raise_for_status()  # A temporary failure must not start a session without the user's groups.
+        is_signed = response.headers.get("Content-Type", "").startswith("application/jwt")
+        userinfo = jwt.decode(response.text, keys, algorithms=_ALGORITHMS).claims if is_signed else response.json()
+        return {**userinfo, **claims} if isinstance(userinfo, dict) and userinfo.get("sub") == claims["sub"] else claims
 
     def _fetch_discovery_document(self) -> dict[str, Any]:
         """Fetch the provider's discovery document and verify its issuer."""
