@@ -146,6 +146,12 @@ def _advice_for(response: Response) -> str:
         )
     if response.status in _REJECTIONS or response.error_code == "NoSuchKey":
         return msg("arbiter_bucket.advice_conflict", "if this persists, check that nothing else writes to the objects")
+    if response.status == HTTPStatus.TOO_MANY_REQUESTS or response.error_code == "SlowDown":
+        return msg(
+            "arbiter_bucket.advice_rate_limit",
+            "the server limits the request rate, and hasys writes an object more than once a second; raise the limit, "
+            "or use another server if it is fixed, as in Cloudflare R2",
+        )
     if response.status == HTTPStatus.NOT_IMPLEMENTED:
         return msg("arbiter_bucket.advice_unsupported", "use a server that supports conditional writes")
     if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:

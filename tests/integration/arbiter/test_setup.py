@@ -139,6 +139,7 @@ def test_secret_is_only_in_a_private_file_of_each_node(
         ("ignored_header", "if-match", "arbiter_bucket.condition_ignored"),
         ("ignored_header", "if-none-match", "arbiter_bucket.condition_ignored"),
         ("checks_before_body", True, "arbiter_bucket.condition_not_atomic"),
+        ("limits_rate", True, "arbiter_bucket.advice_rate_limit"),
     ],
 )
 def test_bucket_without_sound_conditional_writes_is_refused(

@@ -42,6 +42,8 @@ class BucketMock(ThreadingHTTPServer):
         self.cached: dict[str, bytes] = {}
         """The objects that a GET returns instead of the stored ones."""
         self.is_versioned = self.rejects_quotes = self.delays_next_put = False
+        self.limits_rate = False
+        """Whether a second write to an object is refused, as it is within one second in Cloudflare R2."""
         self._delayed: list[tuple[str, bytes, dict[str, str]]] = []
 
     def use_tls(self, certificate: Path, key: Path) -> None:
@@ -63,6 +65,8 @@ class BucketMock(ThreadingHTTPServer):
                 self.delays_next_put = False
                 self._delayed.append((key, body, headers))
                 return 504
+            if self.limits_rate and key in self.objects:
+                return 429
             if not self.is_satisfied(key, headers):
                 return 412
             self.objects[key] = body
