@@ -8,6 +8,9 @@ from enum import StrEnum
 from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import OperationRecord, OperationState
 
+COMMAND_FILE_REASON = "command file "
+"""The beginning of the reason of an operation that a command file has requested."""
+
 
 class OperationType(StrEnum):
     """The types of operation. The values match the protobuf enum."""
@@ -76,9 +79,9 @@ class Operation:
     def concerns_only_caller(self) -> bool:
         """Whether a failure at this point is only an answer to the caller: a refusal, or a program's exit status.
 
-        Nobody waits for a scheduled operation or for a fence.
+        Nobody waits for a scheduled operation, a fence or a command file.
         """
-        if self.at or self.type is OperationType.FENCE:
+        if self.at or self.type is OperationType.FENCE or self.reason.startswith(COMMAND_FILE_REASON):
             return False
         return self.type is OperationType.RUN or self.record.state is OperationState.PENDING
 

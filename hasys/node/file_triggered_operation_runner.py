@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import HasysError, Refused, Unknown
 from hasys.model.log_format import escape_to_one_line
+from hasys.model.operation_requests import COMMAND_FILE_REASON
 from hasys.model.text_file_decoding import decode
 from hasys.util.files import replace_file
 from hasys.v1 import api_pb2 as api
@@ -199,7 +200,7 @@ def build_operations(name: str, groups: Sequence[str], node: str, status: api.St
         make_active = active != node if command.make_active is None else command.make_active
         if not groups and (active == node) == make_active:
             continue  # The node already has this role.
-        spec = pb.OperationSpec(type=command.type, group=group, force=command.force, reason=f"command file {name}")
+        spec = pb.OperationSpec(type=command.type, group=group, force=command.force, reason=COMMAND_FILE_REASON + name)
         if command.type == _OperationType.Resolve:
             spec.node, spec.role = node, "active" if make_active else "standby"
         elif make_active:

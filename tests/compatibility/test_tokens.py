@@ -16,6 +16,7 @@ from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema.errors import NO_ROLE, REASON
 from hasys.cli.lazy_group import _exit
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
+from hasys.directories.protocol.resync_receiver import NO_TIMELINE
 from hasys.directories.storage.file_access_by_id import DISK_ERROR_PREFIX
 from hasys.guard import restored_ruleset_detection
 from hasys.guard.watchdog import WatchdogManager
@@ -28,6 +29,7 @@ from hasys.model import compat, drbd_volume_config, message_codes
 from hasys.model.in_sync_set import RESYNCING
 from hasys.model.mount_table import PROCESSES_LINE
 from hasys.model.network_faults import LARGE_PACKETS_LOST, LostTraffic, PathFault
+from hasys.model.operation_requests import COMMAND_FILE_REASON
 from hasys.node import unit_files
 from hasys.node.shutdown_drain import DRAIN_REASON
 from hasys.placement.decision import Event
@@ -44,6 +46,8 @@ from hasys.v1 import objects_pb2 as pb
     ("token", "expected"),
     [
         (BACKED_UP_REASON, "the file is set aside first"),
+        (COMMAND_FILE_REASON, "command file "),
+        (NO_TIMELINE, "own"),
         (DISK_ERROR_PREFIX, "the disk answers"),
         (DISK_FAILURE_PREFIX, "disk: "),
         (DRAINING_MESSAGE, "it drains"),

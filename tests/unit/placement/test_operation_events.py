@@ -36,9 +36,10 @@ def _events(*operations: Operation) -> dict[str, pb.Event]:
         ([Operation("run", OperationType.RUN, node="n2", record=RUNNING, outcome="exit status 3")], "Normal"),
         ([replace(MOVE, at=WALL_TIME + 60), Operation("stop", OperationType.CANCEL, "web", cancels="move")], "Normal"),
         ([replace(MOVE, at=WALL_TIME, node="n9")], "Warning"),
+        ([replace(MOVE, node="n9", reason="command file switchover")], "Warning"),
         ([replace(MOVE, group="deleted", record=RUNNING)], "Warning"),
     ],
-    ids=["refused", "exit status", "canceled", "scheduled", "failed after its start"],
+    ids=["refused", "exit status", "canceled", "scheduled", "command file", "failed after its start"],
 )
 def test_failure_that_only_answers_the_caller_is_no_warning(operations: list[Operation], severity: str) -> None:
     assert _events(*operations)["OperationFailed"].type == severity
