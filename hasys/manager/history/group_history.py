@@ -26,7 +26,7 @@ from hasys.manager.history.availability_calculation import (
     compute_node_downtime,
 )
 from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
-from hasys.manager.history.failover_timelines import is_move_start
+from hasys.manager.history.failover_timelines import is_move_start, outage_range
 from hasys.manager.history.interruption_events import CONTEXTUAL_REASONS
 from hasys.manager.history.outage_correction import MAX_REPORT_LAG_MICROS, group_contiguous_periods
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_group, field_term
@@ -92,6 +92,11 @@ class GroupHistory:
         move = await self._load_move(start) if is_move_start(start.event) else None
         cluster, group = start.cluster, event_group(start.event)
         episodes = [TimeSpan(items[0].begin, items[-1].end) for items in group_contiguous_periods(periods)]
+        if move is not None and (outage := outage_range(move.timeline)) is not None and outage[1] is not None:
+            begin, end = (move.timeline.start_ns // 1000 + round(offset * 1e6) for offset in (outage[0], outage[1]))
+            if any(start.id < item.begin < end for item in episodes):  # without a majority, its end was recorded late
+                intervals = await self.interruptions(cluster, group, TimeSpan(begin, end), None, 0)
+                return replace(move, downtime=sum(item.duration for item in intervals))
         episode = next((item for item in reversed(episodes) if item.begin <= start.id), None)
         if episode is None or start.id > episode.end + _ADOPTION_LAG_MICROS:
             return move

@@ -74,15 +74,19 @@ def _end_at_restart(episode: list[GroupStatePeriod], events: Sequence[pb.Event])
     reports = [event_time(item) for item in events if item.reason in SERVING_REASONS and item.epoch == last.epoch]
     candidates = [time for time in reports if first.begin <= time <= last.end + MAX_REPORT_LAG_MICROS]
     # A report that precedes another permit describes a start that did not last, for example because of a reboot.
-    permits = (event_time(item) for item in events if item.reason == "GroupPermitted" and item.epoch == last.epoch)
+    permits = [event_time(item) for item in events if item.reason == "GroupPermitted" and item.epoch == last.epoch]
     permitted = max((time for time in permits if time <= last.end), default=0)
     reported = next((time for time in (*(time for time in candidates if time > permitted), *candidates)), None)
+    resources = [event_time(item) for item in events if item.reason == "ResourceStarted" and item.epoch == last.epoch]
+    if reported is None:  # the group may have restarted before the new leader saw it stopped
+        limit = last.end + MAX_REPORT_LAG_MICROS
+        restarted = min((time for time in permits if time > first.begin), default=limit)
+        reported = max((time for time in resources if restarted <= time < limit), default=None)
     if reported is None:
         return [period for period in episode if not period.provisional]
     # A group that finishes starting without a majority is reported as running only when the majority is back. The
     # events of its resources arrive just as late, but they carry the true times.
     previous = max((time for time in reports if time < reported), default=0)
-    resources = (event_time(item) for item in events if item.reason == "ResourceStarted" and item.epoch == last.epoch)
     started = max((time for time in resources if previous < time <= reported), default=reported)
     adjusted = [replace(item, end=started if item is last else min(item.end, started)) for item in episode]
     if reported < last.end - MAX_REPORT_LAG_MICROS:

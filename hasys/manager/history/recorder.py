@@ -77,7 +77,7 @@ class EventRecorder:
         named = pb.Event()
         named.CopyFrom(event)
         if event.regarding.kind == "Cluster":  # every user sees this event, but its cause names groups
-            set_prose(named, message=next(iter_coded_messages(get_prose(event, "message"))), cause="")
+            set_prose(named, message=next(iter_coded_messages(get_prose(event, "message")), event.reason), cause="")
         self._last_observation = max(event.time.ToMicroseconds(), self._last_observation + 1)
         named.metadata.name = f"m{self._last_observation}"
         named.metadata.created.CopyFrom(event.time)

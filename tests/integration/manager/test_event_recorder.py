@@ -180,3 +180,22 @@ async def test_watermarks_are_updated_when_clock_is_set_back(
         for _ in range(3):
             await updates.get()
     running.cancel()
+
+
+async def test_hung_database_does_not_block_the_event_stream(
+    database: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster: Any = FakeCluster()
+    recorder, unblocked, transact = make_recorder(database, cluster), asyncio.Event(), database.transact
+
+    async def hang(work: Any) -> Any:
+        await unblocked.wait()
+        return await transact(work)
+
+    monkeypatch.setattr(database, "transact", hang)
+    monkeypatch.setattr("hasys.manager.history.recorder.WRITE_WAIT_SECONDS", 0.0)
+    await recorder.on_events(cluster, cluster.add_events(2))
+    await recorder.on_events(cluster, cluster.add_events())
+    unblocked.set()
+    await recorder.catch_up()
+    assert await stored_numbers(database) == [1, 2, 3]
