@@ -273,8 +273,7 @@ _REASONS = (
     EventReason(
         "NodeLost", W, "{node} is lost: {cause}",
         meaning="The node has been unreachable for longer than the suspicion timeout.",
-        advice="Check the machine and its networks. If it is powered off and will stay off, run `hasys fence-confirm "
-        "NODE`.",
+        advice="Check the machine and its networks. Until it is back, the groups that depend on it are not redundant.",
         measures="how long the node had been unreachable",
     ),
     EventReason(

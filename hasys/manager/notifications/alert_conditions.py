@@ -14,10 +14,10 @@ from hasys.api.schema.adoption_view import is_with_other_manager
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
+from hasys.manager.notifications.incidents import problem_reason
 from hasys.manager.outages.no_quorum_polling import describe_serving_without_quorum
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
-from hasys.model.event_catalog import Severity
 from hasys.model.placement_records import NodeState, Phase
 from hasys.v1 import objects_pb2 as objects
 
@@ -26,6 +26,8 @@ STABLE_SECONDS, MAX_DELAY_SECONDS = 4.0, 15.0
 
 The return of a cluster and of its groups thus becomes one message.
 """
+GROUP_START_SECONDS = 30.0
+"""The return of a cluster waits at most this long for its groups to start."""
 DOWN_ALERT_SECONDS = 60.0
 """A group that has not served for this long is reported even if the cluster has raised no critical event."""
 FLAP_COUNT, FLAP_WINDOW_SECONDS, FLAP_STABLE_SECONDS = 5, 300.0, 60.0
@@ -66,17 +68,22 @@ class ConditionMonitor:
         """
         if cluster.outages.is_quorum_in_doubt:
             return []
-        changes, has_new_alert = {}, False
+        changes, has_new_alert, is_recovering = {}, False, False
         for subject in sorted({CLUSTER_SUBJECT, *cluster.outages.groups, *alerted}):
             current = _open_alert_reason(problems_of(subject))
             condition = _next_condition_for_subject(cluster, subject, current, problems_of(subject))
             if condition is not None and condition.reason != current:
                 changes[subject] = condition
                 has_new_alert = has_new_alert or not current
-        if (
-            not self._debounce_changes({subject: change.reason for subject, change in changes.items()}, now)
-            and not has_new_alert
-        ):
+            elif subject and current and not cluster.outages.is_quorum_lost:
+                is_recovering = True
+        reasons = {subject: change.reason for subject, change in changes.items()}
+        is_stable = self._debounce_changes(reasons, now)
+        is_recovering = is_recovering or (
+            not cluster.outages.is_quorum_lost and manager_event_reasons.GROUP_DOWN in reasons.values()
+        )
+        awaits_groups = is_recovering and CLUSTER_SUBJECT in changes and now - self._first_seen < GROUP_START_SECONDS
+        if not has_new_alert and (awaits_groups or not is_stable):
             return []
         if has_new_alert:
             self._raised.append(now)
@@ -141,9 +148,7 @@ def _is_confirmed_down(cluster: WatchedCluster, group: TrackedGroup | None) -> b
 
 
 def _open_alert_reason(problems: Mapping[str, str]) -> str:
-    return next(
-        (reason for key in problems if (reason := key.partition(" ")[0]) in manager_event_reasons.SEVERITIES), ""
-    )
+    return next((reason for key in problems if (reason := problem_reason(key)) in manager_event_reasons.SEVERITIES), "")
 
 
 def _next_condition_for_subject(
@@ -158,6 +163,14 @@ def _next_condition_for_subject(
     if group is None or group.state is None or (group.stopped and group.state is not GroupState.UP):
         return None
     text = describe_group(cluster, subject)
+    if cluster.outages.has_failed_over(subject):
+        text = msg(
+            "notification.failed_over",
+            "{group} is running on {node} after a failover",
+            group=subject,
+            node=group.holder,
+        )
+        return Condition(manager_event_reasons.GROUP_WITHOUT_MAJORITY, text, NO_MAJORITY, group.holder)
     if group.state is GroupState.UP:
         return Condition(manager_event_reasons.GROUP_WITHOUT_MAJORITY, text, node=group.holder)
     if cluster.outages.reachability is Reachability.UNREACHABLE:
@@ -178,9 +191,8 @@ def _group_condition_with_quorum(
         recovered = current and group.state is None  # until then the phase may be the one stored before the outage
         return Condition(manager_event_reasons.GROUP_RECOVERED, text, node=view.active) if recovered else None
     expected = group.has_served or view.phase in (Phase.FAILED, Phase.BLOCKED)
-    unreported = (
-        Severity.CRITICAL not in problems.values() and cluster.outages.downtime_seconds(name) >= DOWN_ALERT_SECONDS
-    )
+    is_reported = any(problem_reason(key) in ("GroupFailed", "GroupBlocked") for key in problems)
+    unreported = not is_reported and cluster.outages.downtime_seconds(name) >= DOWN_ALERT_SECONDS
     if current or (expected and unreported):
         return Condition(manager_event_reasons.GROUP_DOWN, text, get_prose(view, "reason") or view.phase)
     return None
@@ -213,10 +225,12 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
             describe_cluster_contact(cluster),
             cluster.error or msg("alert.no_server_responds", "no server responds"),
         )
-    running = [name for name, group in outages.groups.items() if group.state is GroupState.UP]
+    moved = list(filter(outages.has_failed_over, outages.groups))
+    running = [name for name, group in outages.groups.items() if group.state is GroupState.UP and name not in moved]
     lost = [node.name for node in cluster.state.nodes() if node.state == NodeState.LOST]
     parts = (
         (down, msg("alert.groups_down", "groups down: {names}", names=_format_names(down))),
+        (moved, msg("alert.groups_failed_over", "groups failed over: {names}", names=_format_names(moved))),
         (running, msg("alert.groups_still_running", "groups still running: {names}", names=_format_names(running))),
         (lost, msg("alert.members_lost", "members lost: {names}", names=_format_names(lost))),
     )

@@ -17,26 +17,31 @@ from hasys.manager.history.recorder import EventRecorder
 from hasys.manager.notifications.alert_conditions import ConditionMonitor
 from hasys.manager.notifications.channels import SendError, send
 from hasys.manager.notifications.channels.common import PartialSendError
+from hasys.manager.notifications.correlation import ClusterIncidents
 from hasys.manager.notifications.incidents import LATE_SECONDS
 from hasys.manager.notifications.message_format import Message, MessageFormatter
 from hasys.manager.notifications.outbox import (
     DELIVERED,
     DROPPED,
     FAILED,
+    MACHINE_CHANNELS,
     WAITING,
     OutboxEntry,
     SendDecision,
     reset_backoff,
 )
+from hasys.manager.notifications.planned_work import Work, begin_work
 from hasys.manager.notifications.rules import get_time_zone, is_silence_expired, parse_time_of_day, select_contacts
 from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.stale_incident_detection import current_state_if_outdated
 from hasys.manager.notifications.state import NotificationState, new_id
+from hasys.manager.outages.tracker import Reachability
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import concat, msg
 from hasys.model.display_name import get_display_name
 from hasys.model.errors import Unavailable
-from hasys.model.placement_records import Phase
+from hasys.model.event_catalog import Severity
+from hasys.model.placement_records import NodeState, Phase
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
@@ -92,6 +97,8 @@ class Dispatcher:
         self._send = send
         self._tasks: set[asyncio.Task[None]] = set()
         self._monitors: dict[str, ConditionMonitor] = {}
+        self._members: dict[str, set[str]] = {}
+        store.on_event = self._forward_event
         self._next_heartbeat: dict[str, float] = {}
         self._last_daily_at: dict[str, float] = {}
         """When each contact's last daily report was queued, on the monotonic clock."""
@@ -124,7 +131,9 @@ class Dispatcher:
         """Run one pass: queue what is due, persist the state, and start the deliveries."""
         now = self.clock()
         self._update_cluster_alerts(now)
-        self._enqueue_due_incidents(now)
+        for cluster in self._clusters:
+            if not cluster.outages.is_quorum_in_doubt:  # the next seconds show if the events belong to an outage
+                self._enqueue_due_incidents(cluster, now)
         self._enqueue_daily_reports(now)
         self._delete_expired_silences(now)
         store = self.store
@@ -183,26 +192,63 @@ class Dispatcher:
         reset_backoff(entry for entry in self.store.outbox.entries.values() if entry.contact == contact_id)
 
     # ------------------------------------------------------------ queueing
-    def _enqueue_due_incidents(self, now: float) -> None:
-        """Queue each due incident for its recipients, and delete the aggregators that are idle."""
-        states = {cluster.id: cluster.state for cluster in self._clusters}
-        rules = [*self.store.rules.values()]
-        for key, aggregator in list(self.store.aggregators.items()):
-            if aggregator.is_due(now):
-                incident = aggregator.incident
-                state = states.get(incident.cluster)
-                if state is not None and (update := state.group(incident.group)) is not None:
-                    incident.labels.update(update.labels)
-                incident.late = incident.late or now - aggregator.first > LATE_SECONDS
-                recipients = {
-                    contact_id for contact_id in select_contacts(rules, incident) if contact_id in self.store.contacts
-                }
-                due = aggregator.take(now, has_recipients=bool(recipients))
-                for contact in sorted(recipients):
-                    self.store.enqueue_incident(contact, due, now)
-                self.store.save_aggregator(key)
+    def _enqueue_due_incidents(self, cluster: WatchedCluster, now: float) -> None:
+        """Queue each due incident of a cluster for its recipients, and delete the aggregators that are idle."""
+        store = self.store
+        self._track_members(cluster, now)
+        incidents = ClusterIncidents(cluster, store.aggregators_of(cluster.id), now)
+        for aggregator in incidents.classify_events():
+            store.save_aggregator(aggregator)
+        # The links come first, because only an earlier message can have informed a contact.
+        for aggregator, informed in [(item, incidents.link_to_node_faults(item)) for item in incidents.due()]:
+            incident = aggregator.incident
+            incident.late = incident.late or now - aggregator.first > LATE_SECONDS
+            recipients = self._select_recipients(incident, machines=False)
+            wants_everything = (rule for rule in store.rules.values() if rule.grade == Severity.NORMAL)
+            skipped = informed - select_contacts(wants_everything, incident)
+            aggregator.take(now, recipients)
+            for contact in sorted(recipients - skipped):
+                store.enqueue_incident(contact, incident, now)
+            store.save_aggregator(aggregator)
+        for aggregator in store.aggregators_of(cluster.id):
             if aggregator.is_idle(now):
-                self.store.delete_aggregator(key)
+                store.delete_aggregator(aggregator)
+
+    def _forward_event(self, incident: pb.Incident) -> None:
+        """Queue a single event for other systems, whose records must be prompt and complete."""
+        for contact in sorted(self._select_recipients(incident, machines=True)):
+            self.store.enqueue_incident(contact, incident, self.clock())
+
+    def _select_recipients(self, incident: pb.Incident, *, machines: bool) -> set[str]:
+        """Add the group's labels to the incident, and return its syslog and SNMP contacts, or else all the others."""
+        for cluster in self._clusters:
+            if cluster.id == incident.cluster and (update := cluster.state.group(incident.group)) is not None:
+                incident.labels.update(update.labels)
+        contacts = self.store.contacts
+        return {
+            contact
+            for contact in select_contacts(self.store.rules.values(), incident)
+            if contact in contacts and (contacts[contact].WhichOneof("way") in MACHINE_CHANNELS) == machines
+        }
+
+    def _track_members(self, cluster: WatchedCluster, now: float) -> None:
+        """Expect a new member to be absent at first, and forget the problems of a removed one."""
+        members = {node.name for node in cluster.state.nodes()}
+        if cluster.outages.reachability is not Reachability.MAJORITY or not members:
+            return
+        previous, self._members[cluster.id] = self._members.get(cluster.id, members), members
+        for name in previous - members:
+            self.store.delete_aggregator(self.store.ensure_aggregator(cluster.id, "", name))
+        for node in cluster.state.nodes():
+            if node.name not in previous:
+                aggregator = self.store.ensure_aggregator(cluster.id, "", node.name)
+                if node.state != NodeState.READY:
+                    begin_work(aggregator.work, Work.ABSENCE, now)
+                begin_work(aggregator.work, Work.CHANGE, now)
+                for event in aggregator.warnings():
+                    if event.reason == "NodeLost":
+                        aggregator.mark_expected(event)
+                self.store.save_aggregator(aggregator)
 
     def _update_cluster_alerts(self, now: float) -> None:
         """Raise and clear the alerts that follow from the observed state."""
@@ -210,13 +256,10 @@ class Dispatcher:
         for removed in store.cursors.keys() - clusters.keys():
             store.delete_cluster(removed)
             self._monitors.pop(removed, None)
+            self._members.pop(removed, None)
         for cluster in clusters.values():
             store.ensure_cursor(cluster.id, now)
-            alerted = [
-                aggregator.incident.group
-                for (cluster_id, _), aggregator in store.aggregators.items()
-                if cluster_id == cluster.id
-            ]
+            alerted = [aggregator.incident.group for aggregator in store.aggregators_of(cluster.id)]
             monitor = self._monitors.setdefault(cluster.id, ConditionMonitor())
             for event in monitor.compute_alert_events(
                 cluster, alerted, partial(store.open_problems, cluster.id), self._monotonic()

@@ -1,25 +1,32 @@
 """Aggregate events into incidents and decide when an incident is due. The caller passes the time.
 
 Events about one group or one node that arrive close together form one incident, which is sent once no further events
-arrive. Later events form a new incident. That one is not sent before ``REPEAT_SECONDS`` have passed, unless it is more
-severe. An outage that the manager observes itself, and its end, are sent without delay.
+arrive. Later events form a new incident, which is throttled only if it repeats the same problem. A failover is never
+throttled. An outage that the manager observes itself, and its end, are sent without delay.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from copy import deepcopy
 from dataclasses import dataclass, field
 
+from hasys.api.schema.failover_timeline import END_REASONS
 from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.notifications import manager_event_reasons
+from hasys.manager.notifications.planned_work import update_work
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity
 from hasys.v1 import objects_pb2 as objects
 
 QUIET_SECONDS, MAX_WAIT_SECONDS = 5.0, 30.0
 """An incident is due after a quiet period without further events, or at the latest after the maximum wait."""
+FAILOVER_QUIET_SECONDS, FAILOVER_WAIT_SECONDS = 2.0, 10.0
+"""A failover is due shortly after its result, or at the latest after this wait for the result."""
 REPEAT_SECONDS = 300.0
-"""The minimum interval between two messages about the same group or node."""
+"""The minimum interval between two alerts about the same problem."""
+FLAP_STABLE_SECONDS, FLAP_MEMORY_SECONDS = 60.0, 900.0
+"""The end of a problem that was alerted twice within the second time is sent only when it has lasted the first."""
 LATE_SECONDS = 900.0
 """An older event is marked as late. It happened while the manager was down or could not reach the cluster."""
 MAX_EVENTS = 50
@@ -27,15 +34,23 @@ MAX_EVENTS = 50
 
 SEVERITIES = tuple(map(str, Severity))
 """The severities in ascending order."""
+REDUNDANCY_PROBLEMS = ("RedundancyLost", "PartnerDropped", "InstanceDropped")
 RESOLVES: Mapping[str, tuple[str, ...]] = {
     "GroupRunning": (
         "GroupFailed", "GroupBlocked", "GroupDegraded", "StartFailed", "FailoverStarted", "RestartOnNode",
         "ResourceFailed", "MonitorFailed",
     ),
     "GroupStopped": ("GroupFailed", "GroupDegraded", "FailoverStarted", "RestartOnNode", "ResourceFailed"),
+    "GroupDegraded": ("GroupFailed", "GroupBlocked", "FailoverStarted", "RestartOnNode"),
     "ResourceStarted": ("ResourceFailed",),
     "MonitorRecovered": ("MonitorFailed",),
-    "RedundancyBack": ("RedundancyLost",),
+    "RedundancyBack": REDUNDANCY_PROBLEMS,
+    "PartnerJoined": ("PartnerDropped",),
+    "InstanceJoined": ("InstanceDropped", "InstanceFailed"),
+    "BackupCompleted": ("BackupFailed", "BackupOverdue"),
+    "WalArchiveResumed": ("WalArchiveFailing",),
+    "NameWritten": ("NameNotWritten",),
+    "ServerTakenIn": ("ServerLeftOut",),
     "StandbyMatches": ("StandbyDiffers",),
     "DrillPassed": ("DrillFailed",),
     "OathEnded": ("OathSworn",),
@@ -50,7 +65,7 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
 """For each event reason, the reasons of the problems that such an event resolves."""
 PROBLEM_REASONS = frozenset(reason for ended in RESOLVES.values() for reason in ended)
 """The reasons that describe a problem, which lasts until another event resolves it."""
-_GROUP_WIDE_REASONS = ("GroupRunning", "GroupStopped")
+_GROUP_WIDE_REASONS = ("GroupRunning", "GroupStopped", "RedundancyBack")
 """These reasons resolve the problems of every resource and monitor of the group."""
 
 
@@ -67,13 +82,22 @@ class IncidentAggregator:
     """When the first and the last unsent event arrived."""
     told: float | None = None
     """When the last notification was queued."""
-    told_grade: str = str(Severity.NORMAL)
-    """The severity of the last notification. Only a more severe incident skips the repeat interval."""
-    owed: str = ""
-    """The severity of a notified problem that is still open. Its resolution is sent to the same recipients."""
     troubles: dict[str, str] = field(default_factory=dict)
-    """The severity of each open problem, keyed by :func:`problem_key`."""
+    """The severity of each open problem, keyed by :func:`problem_key`. An expected problem is Normal."""
+    alerted: dict[str, str] = field(default_factory=dict)
+    """The problems whose end has yet to be sent, each with the severity that selected the recipients of its alert."""
+    deferred: dict[str, objects.Event] = field(default_factory=dict)
+    """The event of each open problem that is alerted if it outlasts its explanation."""
+    recent: dict[str, list[float]] = field(default_factory=dict)
+    """The last two times at which each kind of warning was sent."""
+    recipients: list[str] = field(default_factory=list)
+    """The contacts of the last notification."""
+    work: dict[str, float] = field(default_factory=dict)
+    """See :mod:`hasys.manager.notifications.planned_work`."""
+    failover_at: float | None = None
+    """When the start of an unsent failover arrived."""
 
+    # ------------------------------------------------------------ events and problems
     def add_event(self, event: objects.Event, age: float, now: float) -> None:
         """Add an event that happened ``age`` seconds ago on the cluster's clock."""
         incident = self.incident
@@ -82,86 +106,161 @@ class IncidentAggregator:
         self.last = now
         incident.events.append(event)
         incident.events[-1].ClearField("before")  # a manifest is too large for any message
+        if event.internal:  # an older leader records the negative answer to a command's own probe as a warning
+            incident.events[-1].type = str(Severity.NORMAL)
         if len(incident.events) > MAX_EVENTS:
             _drop_least_important_event(incident)
         incident.late = incident.late or age > LATE_SECONDS
-        if (
-            event.reason in manager_event_reasons.RESOLVES
-        ):  # the recipients of an alert also get the message that replaces it
-            for reason in manager_event_reasons.RESOLVES[event.reason]:
-                incident.grade = max_severity(
-                    incident.grade or event.type, self.troubles.get(problem_key(event, reason), event.type)
-                )
-        self._update_problems(event)
-        incident.over = not self.troubles
-        incident.grade = self._severity_after(event)
-
-    def _update_problems(self, event: objects.Event) -> None:
-        """Open or resolve problems according to the event."""
-        if event.reason == "GroupDeleted":
-            self.troubles.clear()
-        for reason in RESOLVES.get(event.reason, ()):
-            if event.reason in _GROUP_WIDE_REASONS:
-                for key in [key for key in self.troubles if key.startswith(f"{reason} ")]:
-                    del self.troubles[key]
-            else:
-                self.troubles.pop(problem_key(event, reason), None)
+        if self.failover_at is None and _failover_start(incident) is not None:
+            self.failover_at = now
+        for key in self.resolved_by(event):
+            del self.troubles[key]
+            self.deferred.pop(key, None)
         if event.reason in PROBLEM_REASONS:
             self.troubles[problem_key(event)] = event.type
+            self.deferred.pop(problem_key(event), None)
+        update_work(self.work, event, now)
+        self._summarize()
 
-    def _severity_after(self, event: objects.Event) -> str:
-        """Return the incident's severity after this event.
+    def resolved_by(self, event: objects.Event) -> list[str]:
+        """Return the keys of the open problems that the event ends."""
+        if event.reason == "GroupDeleted":
+            return list(self.troubles)
+        is_deletion = event.reason == "ObjectDeleted" and event.regarding.kind != "Group"
+        reasons = PROBLEM_REASONS if is_deletion else RESOLVES.get(event.reason, ())
+        return [
+            key
+            for key in self.troubles
+            if (reason := problem_reason(key)) in reasons
+            and (event.reason in _GROUP_WIDE_REASONS or key == problem_key(event, reason))
+        ]
 
-        A late incident that is already over is at most a warning.
-        """
-        worst = max_severity(self.incident.grade or str(Severity.NORMAL), event.type)
-        if self.incident.over and self.owed:
-            worst = max_severity(worst, self.owed)
-        return (
-            str(Severity.WARNING) if self.incident.late and self.incident.over and worst == Severity.CRITICAL else worst
-        )
+    def mark_expected(self, event: objects.Event) -> None:
+        """Make an unsent warning Normal, and defer its problem."""
+        if self.is_open(event) and problem_key(event) not in self.alerted:
+            self.defer(event)
+            self.troubles[problem_key(event)] = str(Severity.NORMAL)
+        event.type = str(Severity.NORMAL)
+        self._summarize()
 
+    def defer(self, event: objects.Event) -> None:
+        """Keep the event of an open problem, so that it can be raised later."""
+        if self.is_open(event):
+            self.deferred[problem_key(event)] = deepcopy(event)
+
+    def forget_problem(self, event: objects.Event) -> None:
+        """Drop a problem without an all-clear, so that its next event counts as new."""
+        for problems in (self.troubles, self.alerted, self.deferred):
+            problems.pop(problem_key(event), None)
+        self.recent.pop(_repeat_key(event), None)
+        self._summarize()
+
+    def _summarize(self) -> None:
+        """Update the incident's severity. A late incident that is already over is at most a warning."""
+        incident = self.incident
+        incident.over = all(severity == Severity.NORMAL for severity in self.troubles.values())
+        worst = worst_event_severity(incident)
+        if incident.late and incident.over:
+            worst = min(worst, str(Severity.WARNING), key=severity_rank)
+        incident.grade = max([worst, *(self.alerted[key] for key in self.cleared())], key=severity_rank)
+        if _failover_start(incident) is None:
+            self.failover_at = None
+
+    def warnings(self) -> list[objects.Event]:
+        """Return the unsent events that are not Normal."""
+        return [event for event in self.incident.events if event.type != Severity.NORMAL]
+
+    def cleared(self) -> list[str]:
+        """Return the keys of the alerted problems that the unsent events have ended."""
+        return [key for key in self.alerted if key not in self.troubles]
+
+    def is_open(self, event: objects.Event) -> bool:
+        return problem_key(event) in self.troubles
+
+    def has_alerted(self, *reasons: str) -> bool:
+        """Return whether a problem with one of these reasons was alerted, and its end has not been sent."""
+        return any(problem_reason(key) in reasons for key in self.alerted)
+
+    def has_unexpected(self, *reasons: str) -> bool:
+        """Return whether a problem with one of these reasons is open and has no explanation."""
+        return any(problem_reason(key) in reasons and grade != Severity.NORMAL for key, grade in self.troubles.items())
+
+    def has_observation(self) -> bool:
+        """Return whether the manager itself has created one of the unsent events."""
+        return any(event.reason in manager_event_reasons.SEVERITIES for event in self.incident.events)
+
+    # ------------------------------------------------------------ timing
     def due_at(self) -> float | None:
         """Return when the incident is due, or None if there are no unsent events."""
         if not self.incident.events:
             return None
-        if any(event.reason in manager_event_reasons.SEVERITIES for event in self.incident.events):
+        if self.has_observation():
             return self.last
+        if self.failover_at is not None:
+            limit = self.failover_at + FAILOVER_WAIT_SECONDS
+            since_start = self.incident.events[_failover_start(self.incident) :]
+            has_result = any(event.reason in END_REASONS for event in since_start)
+            return min(limit, self.last + FAILOVER_QUIET_SECONDS) if has_result else limit
         earliest = min(self.last + QUIET_SECONDS, self.first + MAX_WAIT_SECONDS)
-        if self.told is None or severity_rank(self.incident.grade) > severity_rank(self.told_grade):
+        if self.told is None or not self.is_throttled():
             return earliest
-        return max(earliest, self.told + REPEAT_SECONDS)
+        repeat_at = self.told + REPEAT_SECONDS
+        return max(earliest, min(repeat_at, self.last + FLAP_STABLE_SECONDS) if self.cleared() else repeat_at)
 
-    def is_due(self, now: float) -> bool:
-        """Return whether it is time to send a notification about the collected events.
+    def is_throttled(self) -> bool:
+        """Return whether the unsent events only repeat recent alerts, or end a problem that keeps returning."""
+        warnings, cleared = self.warnings(), self.cleared()
+        if self.failover_at is not None or self.has_observation() or not (warnings or cleared):
+            return False
+        return all(map(self._is_repeated, warnings)) and all(map(self._is_flapping, cleared))
 
-        A due time too far ahead counts as well, because the clock was set back.
-        """
-        due = self.due_at()
-        return due is not None and not now < due <= now + REPEAT_SECONDS
+    def _is_repeated(self, event: objects.Event) -> bool:
+        times = self.recent.get(_repeat_key(event))
+        if not times or self.first - times[-1] >= REPEAT_SECONDS:
+            return False
+        # An all-clear must not remain the last message about a problem that is back.
+        return problem_key(event) in self.alerted or not (self.is_open(event) or event.type == Severity.CRITICAL)
 
-    def take(self, now: float, *, has_recipients: bool) -> pb.Incident:
-        """Return the events collected so far as an incident to send, and start a new incident.
+    def _is_flapping(self, key: str) -> bool:
+        return problem_reason(key) != "FailoverStarted" and any(
+            len(times) > 1 for other, times in self.recent.items() if other.startswith(f"{key} ")
+        )
 
-        Only an incident with recipients starts the repeat interval, which delays the next notification.
-        """
+    def take(self, now: float, recipients: Collection[str]) -> pb.Incident:
+        """Return the events collected so far as an incident to send, and start a new incident."""
         incident = self.incident
+        cleared = self.cleared()
+        if self.is_throttled() and now - self.last >= FLAP_STABLE_SECONDS:
+            for event in self.warnings():  # the repetitions belong to the alert that now ends
+                if problem_key(event) in cleared:
+                    event.type = str(Severity.NORMAL)
+        for key in cleared:
+            del self.alerted[key]
+        for event in self.warnings():
+            if (key := problem_key(event)) in self.troubles:
+                self.alerted[key] = max_severity(incident.grade, self.alerted.get(key, incident.grade))
+        if incident.grade != Severity.NORMAL:
+            self.recipients = sorted(recipients)
+        if recipients and incident.grade != Severity.NORMAL:
+            self.told = now
+            self.recent = {key: times for key, times in self.recent.items() if now - times[-1] < FLAP_MEMORY_SECONDS}
+            for key in set(map(_repeat_key, self.warnings())):
+                self.recent[key] = [*self.recent.get(key, ())[-1:], now]
+        self.failover_at = None
         self.incident = pb.Incident(
             cluster=incident.cluster, cluster_name=incident.cluster_name, group=incident.group, node=incident.node
         )
-        if has_recipients:
-            self.told = now
-            still_critical = Severity.CRITICAL in self.troubles.values()
-            self.told_grade = (
-                incident.grade if still_critical else min(incident.grade, str(Severity.WARNING), key=severity_rank)
-            )
-            self.owed = "" if incident.over else max_severity(incident.grade, self.owed or incident.grade)
         return incident
 
     def is_idle(self, now: float) -> bool:
-        """Return whether the aggregator can be deleted: it has no problems, no events and no recent notification."""
+        """Return whether the aggregator can be deleted: it has no problems, work, events or recent notification."""
         quiet = self.told is None or not 0 <= now - self.told < REPEAT_SECONDS
-        return quiet and not self.troubles and not self.incident.events
+        return quiet and not (self.troubles or self.work or self.incident.events)
+
+
+def has_come(due: float, now: float) -> bool:
+    """Return whether a due time is reached. One that is too far ahead counts as well: the clock was set back."""
+    return not now < due <= now + REPEAT_SECONDS
 
 
 def merge_incidents(older: pb.Incident, newer: pb.Incident) -> pb.Incident:
@@ -179,11 +278,14 @@ def merge_incidents(older: pb.Incident, newer: pb.Incident) -> pb.Incident:
 
 
 def _drop_least_important_event(incident: pb.Incident) -> None:
-    """Drop the first normal event, or else one from the middle, so that the beginning and the end remain."""
-    normal = (
-        index for index, event in enumerate(incident.events) if event.type == Severity.NORMAL and index < MAX_EVENTS - 1
-    )
-    del incident.events[next(normal, MAX_EVENTS // 2)]
+    """Drop the first normal event, or else a mild one from the middle, so that the beginning and the end remain."""
+
+    def importance(index: int) -> tuple[bool, int, int]:
+        event = incident.events[index]
+        distance = index if event.type == Severity.NORMAL else abs(index - MAX_EVENTS // 2)
+        return event.reason in ("FailoverStarted", "MoveStarted"), severity_rank(event.type), distance
+
+    del incident.events[min(range(MAX_EVENTS - 1), key=importance)]
     incident.left_out += 1
 
 
@@ -194,31 +296,67 @@ def problem_key(event: objects.Event, reason: str = "") -> str:
     return f"{reason or event.reason} {event.regarding.kind}/{event.regarding.name}"
 
 
+def problem_reason(key: str) -> str:
+    """Return the reason in a key of :func:`problem_key`."""
+    return key.partition(" ")[0]
+
+
+def _repeat_key(event: objects.Event) -> str:
+    return f"{problem_key(event)} {event.node}"
+
+
+def worst_event_severity(incident: pb.Incident) -> str:
+    """Return the highest severity among the events. ``grade`` can be higher, to reach the recipients of an alert."""
+    return max((event.type for event in incident.events), key=severity_rank, default=str(Severity.NORMAL))
+
+
+def _failover_start(incident: pb.Incident) -> int | None:
+    """Return the index of the event that began the incident's last failover, or None.
+
+    After the failure of a resource or monitor, the group leaves its node gracefully, which the events call a move.
+    """
+    has_failed = any(
+        event.reason in ("MonitorFailed", "ResourceFailed", "StartFailed") and event.type != Severity.NORMAL
+        for event in incident.events
+    )
+    for index, event in reversed(list(enumerate(incident.events))):
+        if event.reason == "FailoverStarted" and event.type != Severity.NORMAL:
+            return index
+        if has_failed and (event.reason, event.actor) == ("MoveStarted", "controller"):
+            return index
+    return None
+
+
+def is_urgent(incident: pb.Incident) -> bool:
+    """Return whether the incident is critical or contains a failover."""
+    return incident.grade == Severity.CRITICAL or _failover_start(incident) is not None
+
+
 def headline_event(incident: pb.Incident) -> objects.Event:
     """Return the event that the headline of the incident is about."""
-    events = incident.events
+    events, worst = incident.events, worst_event_severity(incident)
     for event in reversed(events):
         if event.reason in manager_event_reasons.SEVERITIES:
-            if event.reason in manager_event_reasons.RECOVERIES and any(
-                other.type == Severity.CRITICAL for other in events
-            ):
-                break  # the recipient has not yet been notified of the outage that has ended
+            if event.type == Severity.NORMAL and worst != Severity.NORMAL:
+                break  # a recovery must not hide a problem of which the recipient has not been notified
             return event
         if event.type == Severity.CRITICAL:
             break
     if (running := failover_success_event(incident)) is not None:
         return running
-    if incident.over and incident.grade != Severity.NORMAL and all(other.type == Severity.NORMAL for other in events):
+    if worst != Severity.CRITICAL and (start := _failover_start(incident)) is not None:
+        return events[start]
+    if incident.grade != Severity.NORMAL and worst == Severity.NORMAL:
         return next((other for other in reversed(events) if other.reason in RESOLVES), events[-1])
     return max(reversed(events), key=lambda other: severity_rank(other.type))
 
 
 def failover_success_event(incident: pb.Incident) -> objects.Event | None:
     """Return the event with which the incident's failover succeeded, unless something critical happened as well."""
-    events = incident.events
-    start = next((index for index, event in enumerate(events) if event.reason == "FailoverStarted"), len(events))
-    running = next((event for event in reversed(events[start:]) if event.reason == "GroupRunning"), None)
-    return running if incident.grade != Severity.CRITICAL else None
+    start = _failover_start(incident)
+    if start is None or worst_event_severity(incident) == Severity.CRITICAL:
+        return None
+    return next((event for event in reversed(incident.events[start:]) if event.reason == "GroupRunning"), None)
 
 
 def event_subject(event: objects.Event) -> tuple[str, str]:

@@ -40,8 +40,8 @@ A cluster or group has at most one alert, so each event ends the previous one.
 ADVICE: Mapping[str, str] = {
     MAJORITY_LOST: msg(
         "alert.advice_majority_lost",
-        "Start or reconnect the missing members. If that is impossible, see 'hasys failover --help' for a "
-        "forced failover.",
+        "Start or reconnect the missing members. If that is impossible and a group is down, use the page Recovery in "
+        "the web manager, or 'hasys menu' on a surviving node.",
     ),
     CLUSTER_UNREACHABLE: msg(
         "alert.advice_cluster_unreachable",

@@ -12,7 +12,14 @@ from urllib.parse import quote
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.notifications import manager_event_reasons
-from hasys.manager.notifications.incidents import failover_success_event, headline_event, severity_rank
+from hasys.manager.notifications.incidents import (
+    PROBLEM_REASONS,
+    failover_success_event,
+    headline_event,
+    is_urgent,
+    severity_rank,
+    worst_event_severity,
+)
 from hasys.manager.notifications.recommended_actions import advice_for, fill_placeholders
 from hasys.manager.notifications.rules import get_time_zone
 from hasys.manager.translation import translate_text
@@ -27,7 +34,7 @@ MAX_SUBJECT_LENGTH, MAX_LINE_LENGTH, MAX_BRIEF_LENGTH = 100, 500, 300
 """The limits, in characters, for a subject, for a line of the body, and for the brief text of an SMS."""
 MAX_NAME_LENGTH = 40
 """The limit for a display name, which must leave room for the news in a subject."""
-MAX_INCIDENTS, MAX_EVENTS = 20, 30
+MAX_INCIDENTS, MAX_EVENTS, MAX_DETAILS = 20, 30, 3
 """The limits for one message. The web interface shows all incidents and events."""
 
 
@@ -64,7 +71,7 @@ class MessageFormatter:
         worst = max(ordered, key=_importance_sort_key)
         subject = self.headline(worst)
         if len(ordered) > 1:
-            first, count = truncate(subject, MAX_SUBJECT_LENGTH - 30), len(ordered) - 1
+            first, count = _shorten(subject, MAX_SUBJECT_LENGTH - 16), len(ordered) - 1
             subject = self._translate(
                 msg("notification.subject_with_more", "{subject}, and {count} more", subject=first, count=count)
             )
@@ -80,7 +87,7 @@ class MessageFormatter:
             text += [self._omitted_count_line(len(ordered) - MAX_INCIDENTS), ""]
         link = self._page_link(worst if len(ordered) == 1 else None)
         body = "\n".join((*text, *self._sender_footer(), link)).strip() + "\n"
-        title = self._translate(_subject_with_severity(worst, truncate(subject, MAX_SUBJECT_LENGTH)))
+        title = self._translate(_subject_with_severity(worst, _shorten(subject, MAX_SUBJECT_LENGTH)))
         brief = truncate(
             f"{title} - {worst.cluster_name}\n{self._cause(worst)}".strip(), MAX_BRIEF_LENGTH - len(link) - 1
         )
@@ -188,7 +195,7 @@ class MessageFormatter:
         """
         problem = None if incident.current or _is_recovery(incident) else _first_problem(incident)
         headline, cause = self.headline(incident), self._cause(incident)
-        lines = [headline if alone else f"{self._format_time(incident.events[0], now)}  {headline}"]
+        lines = [headline if alone else f"{self._format_time(headline_event(incident), now)}  {headline}"]
         if cause and cause not in headline:
             lines.append(self._translate(msg("notification.cause", "Cause: {output}", output=cause)))
         action = (
@@ -200,7 +207,10 @@ class MessageFormatter:
             event = next(event for event in _events_by_importance(incident) if advice_for(event) == action)
             action = fill_placeholders(self._translate(action), event)
             lines.append(self._translate(msg("notification.action", "What to do: {output}", output=action)))
-        if not alone:
+        if not alone:  # no later message mentions a single occurrence, such as a loss of writes
+            leading, *others = _events_by_importance(incident)
+            single = [event for event in others if event != leading and event.reason not in PROBLEM_REASONS]
+            lines += [f"{self._format_time(event, now)}  {self._event_text(event)}" for event in single[:MAX_DETAILS]]
             return [truncate(line, MAX_LINE_LENGTH) for line in lines]
         zone = self._contact.time_zone or "UTC"
         lines += ["", self._translate(msg("notification.events_heading", "Events ({zone} time):", zone=zone))]
@@ -250,20 +260,37 @@ def truncate(text: str, limit: int) -> str:
     return text if len(text) <= limit else text[: max(0, limit - 1)].rstrip() + "…"
 
 
+def _shorten(headline: str, limit: int) -> str:
+    """Fit a headline into a subject by dropping whole clauses or words. The body has the full text."""
+    if len(headline) <= limit:
+        return headline
+    for separator, ending in (("; ", ""), (" ", " …")):
+        if (end := headline.rfind(separator, limit // 2, limit - 1)) >= 0:
+            return headline[:end] + ending
+    return truncate(headline, limit)
+
+
+def _shown_severity(incident: pb.Incident) -> str:
+    """Return the severity of the news, which can be milder than that of the alert that it follows."""
+    worst = worst_event_severity(incident)
+    return incident.grade if worst == Severity.NORMAL else min(worst, incident.grade, key=severity_rank)
+
+
 def _subject_with_severity(incident: pb.Incident, subject: str) -> str:
     """Prefix the subject with the incident's severity. An unknown severity counts as critical."""
     if _is_recovery(incident):
         return msg("notification.title_recovery", "[OK] {subject}", subject=subject)
-    if incident.grade == Severity.NORMAL:
+    severity = _shown_severity(incident)
+    if severity == Severity.NORMAL:
         return msg("notification.title_info", "[Info] {subject}", subject=subject)
-    if incident.grade == Severity.WARNING:
+    if severity == Severity.WARNING:
         return msg("notification.title_warning", "[Warning] {subject}", subject=subject)
     return msg("notification.title_critical", "[Critical] {subject}", subject=subject)
 
 
 def _chronological_key(incident: pb.Incident) -> tuple[int, int]:
-    """Return the key that sorts incidents by their start. At equal times, a node precedes the groups that left it."""
-    return (incident.events[0].time.ToNanoseconds() if incident.events else 0, bool(incident.group))
+    """Return the key that sorts incidents by the time of their headline. At equal times, nodes come first."""
+    return (headline_event(incident).time.ToNanoseconds() if incident.events else 0, bool(incident.group))
 
 
 def _is_recovery(incident: pb.Incident) -> bool:
@@ -272,14 +299,17 @@ def _is_recovery(incident: pb.Incident) -> bool:
         return False
     if incident.events and headline_event(incident).reason in manager_event_reasons.RECOVERIES:
         return True
-    return incident.over and incident.grade != Severity.NORMAL and _first_problem(incident) is None
+    return incident.grade != Severity.NORMAL and _first_problem(incident) is None
 
 
 def _importance_sort_key(incident: pb.Incident) -> tuple[int | bool, ...]:
-    """Order incidents for the subject: by severity, then open before ended, then a cluster outage before its groups."""
+    """Order incidents for the subject: problems before all-clears, then by severity, outages and failovers first."""
     is_outage = headline_event(incident).reason in manager_event_reasons.SEVERITIES and not incident.group
-    is_open = not _is_recovery(incident) and not incident.current
-    return severity_rank(incident.grade), is_open, is_outage, not incident.over, bool(incident.group)
+    is_problem = not _is_recovery(incident) and incident.grade != Severity.NORMAL
+    return (
+        is_problem, severity_rank(_shown_severity(incident)), not incident.current, is_outage, is_urgent(incident),
+        not incident.over, bool(incident.group),
+    )  # fmt: skip
 
 
 def _first_problem(incident: pb.Incident) -> objects.Event | None:
@@ -287,4 +317,5 @@ def _first_problem(incident: pb.Incident) -> objects.Event | None:
 
 
 def _events_by_importance(incident: pb.Incident) -> list[objects.Event]:
-    return [headline_event(incident), *sorted(incident.events, key=lambda event: -severity_rank(event.type))]
+    warnings = (event for event in incident.events if event.type != Severity.NORMAL)
+    return [headline_event(incident), *sorted(warnings, key=lambda event: -severity_rank(event.type))]

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from hasys.manager.notifications.incidents import merge_incidents
+from hasys.manager.notifications.incidents import is_urgent, merge_incidents
 from hasys.manager.notifications.rules import is_rule_active, is_silenced, rule_matches
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
@@ -87,8 +87,8 @@ class Outbox:
     def enqueue_or_merge(self, entry: OutboxEntry) -> OutboxEntry:
         """Queue an entry, or merge it into a waiting one with the same contact and subject. Return the queued entry."""
         waiting = [other for other in self.entries.values() if other.contact == entry.contact]
-        if entry.incident.grade == Severity.CRITICAL or any(other.finished_recipients for other in waiting):
-            reset_backoff(waiting)  # a critical incident or a reachable recipient must not wait for an earlier backoff
+        if is_urgent(entry.incident) or any(other.finished_recipients for other in waiting):
+            reset_backoff(waiting)  # an urgent incident or a reachable recipient must not wait for an earlier backoff
         for existing in self.entries.values():
             is_same_subject = existing.contact == entry.contact and existing.subject == entry.subject
             if is_same_subject and not existing.sending and existing.incident.events and entry.incident.events:

@@ -11,7 +11,7 @@ from functools import lru_cache
 from zoneinfo import ZoneInfo
 
 from hasys.manager.notifications import manager_event_reasons
-from hasys.manager.notifications.incidents import RESOLVES, severity_rank
+from hasys.manager.notifications.incidents import RESOLVES, severity_rank, worst_event_severity
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model import business_groups
 from hasys.model.coded_messages import msg
@@ -51,15 +51,19 @@ def _has_wanted_event(rule: pb.Rule, incident: pb.Incident) -> bool:
     """Return whether the incident would also be sent without the ignored events and the events that resolve them."""
     ignored = set(rule.ignored_reasons)
     ignored_here = ignored.intersection(event.reason for event in incident.events)
+    is_all_clear = worst_event_severity(incident) == Severity.NORMAL
     for event in incident.events:
         if event.reason in ignored:
             continue
         if event.type != Severity.NORMAL and severity_rank(event.type) >= severity_rank(rule.grade):
             return True
         resolved = set(RESOLVES.get(event.reason, ()))
-        if resolved and (resolved <= ignored or resolved & ignored_here):
+        own = {"RedundancyLost"} if event.reason == "RedundancyBack" else resolved  # replicas have their own end
+        if resolved and (own <= ignored or resolved & ignored_here):
             continue
-        ends_problem = event.reason in manager_event_reasons.RESOLVES or (bool(resolved) and incident.over)
+        ends_problem = event.reason in manager_event_reasons.RESOLVES or (
+            bool(resolved) and (incident.over or is_all_clear)
+        )
         if ends_problem or rule.grade == Severity.NORMAL:
             return True
     return False

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import secrets
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, fields
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 
 import sqlalchemy as sa
 
@@ -13,7 +13,7 @@ from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.manager.database import Database
 from hasys.manager.database.tables import CONTACTS, DELIVERIES, EVENT_CURSORS, OPEN_INCIDENTS, RULES, SETTINGS, SILENCES
 from hasys.manager.notifications.contacts import SecretCipher, use_mail_server, without_secrets
-from hasys.manager.notifications.incidents import IncidentAggregator, event_subject
+from hasys.manager.notifications.incidents import IncidentAggregator, event_subject, severity_rank
 from hasys.manager.notifications.message_format import MessageFormatter
 from hasys.manager.notifications.outbox import WAITING, Outbox, OutboxEntry
 from hasys.manager.notifications.state_writer import StateWriter
@@ -28,9 +28,13 @@ _NO_EVENT_YET = 2**62
 _LOOKBACK_SECONDS = 60.0
 """Events from this long before a cluster was added still cause notifications."""
 _MAIL_SERVER_SETTING = "notifications.mail_server"
+_AGGREGATOR_FIELDS = ("first", "last", "told", "troubles")
+_DETAIL_FIELDS = ("alerted", "recent", "recipients", "work", "failover_at")
+_DETAILS_SETTING = "notifications.incident "
+"""The prefix of the settings that hold ``_DETAIL_FIELDS`` and the deferred events.
 
-
-_AGGREGATOR_FIELDS = tuple(field.name for field in fields(IncidentAggregator) if field.name != "incident")
+Version 0.3.0 refuses unknown keys in the state of an incident, and a protected manager can fail over to that version.
+"""
 
 
 @dataclass(slots=True)
@@ -71,21 +75,27 @@ class NotificationState:
         self.cursors: dict[str, EventCursor] = {}
         self.aggregators: dict[tuple[str, str], IncidentAggregator] = {}
         self.outbox = Outbox()
+        self.on_event: Callable[[pb.Incident], None] = lambda incident: None
+        """Receives each new event at once, as an incident of its own."""
 
     async def load(self) -> None:
         """Load the state that the previous run left behind, even if that run crashed."""
         tables = (CONTACTS, RULES, SILENCES, EVENT_CURSORS, OPEN_INCIDENTS, DELIVERIES, SETTINGS)
 
         def read(connection: sa.Connection) -> list[list[Mapping[str, object]]]:
-            filters = {DELIVERIES: DELIVERIES.c.state == WAITING, SETTINGS: SETTINGS.c.name == _MAIL_SERVER_SETTING}
+            filters = {
+                DELIVERIES: DELIVERIES.c.state == WAITING,
+                SETTINGS: SETTINGS.c.name.startswith("notifications."),
+            }
             return [
                 [row._mapping for row in connection.execute(sa.select(table).where(filters.get(table, sa.true())))]  # type: ignore[misc]
                 for table in tables
             ]
 
-        contacts, rules, silences, cursors, incidents, deliveries, mail_servers = await self._database.transact(read)
-        for row in mail_servers:
-            stored = json.loads(str(row["value"]))
+        contacts, rules, silences, cursors, incidents, deliveries, rows = await self._database.transact(read)
+        settings = {str(row["name"]): str(row["value"]) for row in rows}
+        if _MAIL_SERVER_SETTING in settings:
+            stored = json.loads(settings[_MAIL_SERVER_SETTING])
             self.mail_server = pb.Contact.FromString(bytes.fromhex(stored["body"]))
             self._vault.decrypt_secrets(self.mail_server, stored["secrets"])
         for row in contacts:
@@ -98,9 +108,11 @@ class NotificationState:
         for row in cursors:
             self.cursors[str(row["cluster"])] = EventCursor(row["event"], row["time"])  # type: ignore[arg-type]
         for row in incidents:
-            state = json.loads(str(row["state"]))
+            key = str(row["cluster"]), str(row["subject"])
             incident = pb.Incident.FromString(_as_bytes(row["incident"]))
-            self.aggregators[str(row["cluster"]), str(row["subject"])] = IncidentAggregator(incident, **state)
+            self.aggregators[key] = _restore_aggregator(
+                incident, str(row["state"]), settings.get(_details_name(key), "{}")
+            )
         for row in deliveries:
             delivery = pb.Delivery.FromString(_as_bytes(row["body"]))
             self.outbox.entries[delivery.id] = OutboxEntry(
@@ -196,36 +208,62 @@ class NotificationState:
     ) -> None:
         """Add an event that is ``age`` seconds old to the incident of its group or node."""
         group, node = event_subject(event)
+        aggregator = self.ensure_aggregator(cluster, group, node)
+        aggregator.incident.cluster_name = cluster_name
+        # An expected problem is Normal only in messages. It was forwarded with its own severity.
+        ended = [
+            aggregator.deferred[key].type if key in aggregator.deferred else aggregator.troubles[key]
+            for key in aggregator.resolved_by(event)
+        ]
+        aggregator.add_event(event, age, now)
+        self.save_aggregator(aggregator)
+        added = aggregator.incident.events[-1]
+        self.on_event(pb.Incident(
+            cluster=cluster, cluster_name=cluster_name, group=group, node=node, events=[added],
+            grade=max([added.type, *ended], key=severity_rank), over=not aggregator.troubles,
+        ))  # fmt: skip
+
+    def ensure_aggregator(self, cluster: str, group: str, node: str) -> IncidentAggregator:
+        """Return the aggregator of a group or node, and create it if there is none."""
         key = _aggregator_key(cluster, group, node)
         if key not in self.aggregators:
             self.aggregators[key] = IncidentAggregator(pb.Incident(cluster=cluster, group=group, node=node))
-        self.aggregators[key].incident.cluster_name = cluster_name
-        self.aggregators[key].add_event(event, age, now)
-        self.save_aggregator(key)
+        return self.aggregators[key]
 
     def open_problems(self, cluster: str, group: str, node: str = "") -> Mapping[str, str]:
         """Return the open problems of a group or node, or of the cluster itself if both names are empty."""
         aggregator = self.aggregators.get(_aggregator_key(cluster, group, node))
         return aggregator.troubles if aggregator is not None else {}
 
-    def save_aggregator(self, key: tuple[str, str]) -> None:
-        aggregator = self.aggregators[key]
-        state = {name: getattr(aggregator, name) for name in _AGGREGATOR_FIELDS}
+    def save_aggregator(self, aggregator: IncidentAggregator) -> None:
+        incident = aggregator.incident
+        key = _aggregator_key(incident.cluster, incident.group, incident.node)
+        owed = max(aggregator.alerted.values(), key=severity_rank, default="")
+        state = json.dumps({name: getattr(aggregator, name) for name in _AGGREGATOR_FIELDS} | {"owed": owed})
         self._writer.put(
-            OPEN_INCIDENTS, cluster=key[0], subject=key[1], incident=aggregator.incident.SerializeToString(),
-            state=json.dumps(state),
-        )  # fmt: skip
+            OPEN_INCIDENTS, cluster=key[0], subject=key[1], incident=incident.SerializeToString(), state=state
+        )
+        details = {name: getattr(aggregator, name) for name in _DETAIL_FIELDS}
+        deferred = {problem: event.SerializeToString().hex() for problem, event in aggregator.deferred.items()}
+        self._writer.put(
+            SETTINGS, name=_details_name(key), value=json.dumps(details | {"deferred": deferred, "state": state})
+        )
 
-    def delete_aggregator(self, key: tuple[str, str]) -> None:
+    def delete_aggregator(self, aggregator: IncidentAggregator) -> None:
+        key = _aggregator_key(aggregator.incident.cluster, aggregator.incident.group, aggregator.incident.node)
         del self.aggregators[key]
         self._writer.delete(OPEN_INCIDENTS, *key)
+        self._writer.delete(SETTINGS, _details_name(key))
+
+    def aggregators_of(self, cluster: str) -> list[IncidentAggregator]:
+        return [aggregator for key, aggregator in self.aggregators.items() if key[0] == cluster]
 
     def delete_cluster(self, cluster: str) -> None:
         """Delete the cursor and the open incidents of a cluster that is no longer watched."""
         del self.cursors[cluster]
         self._writer.delete(EVENT_CURSORS, cluster)
-        for key in [key for key in self.aggregators if key[0] == cluster]:
-            self.delete_aggregator(key)
+        for aggregator in self.aggregators_of(cluster):
+            self.delete_aggregator(aggregator)
 
     # ------------------------------------------------------------ outbox
     def enqueue_incident(self, contact: str, incident: pb.Incident, now: float) -> None:
@@ -273,6 +311,29 @@ class NotificationState:
 
 def _aggregator_key(cluster: str, group: str, node: str) -> tuple[str, str]:
     return cluster, f"group {group}" if group else f"node {node}"
+
+
+def _details_name(key: tuple[str, str]) -> str:
+    return _DETAILS_SETTING + " ".join(key)
+
+
+def _restore_aggregator(incident: pb.Incident, state_json: str, details_json: str) -> IncidentAggregator:
+    """Rebuild an aggregator. Its details are missing or outdated if version 0.3.0 was the last to write its state."""
+    state, details = json.loads(state_json), json.loads(details_json)
+    values = {name: state[name] for name in _AGGREGATOR_FIELDS if name in state}
+    troubles = state.get("troubles", {})
+    if details.get("state") == state_json:
+        values |= {name: details[name] for name in _DETAIL_FIELDS}
+    else:
+        values["alerted"] = {
+            key: state.get("owed") or grade for key, grade in troubles.items() if grade != Severity.NORMAL
+        }
+    deferred = {
+        key: objects.Event.FromString(bytes.fromhex(event))
+        for key, event in details.get("deferred", {}).items()
+        if key in troubles
+    }
+    return IncidentAggregator(incident, deferred=deferred, **values)
 
 
 def new_id(now: float) -> str:

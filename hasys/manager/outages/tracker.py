@@ -132,6 +132,8 @@ class OutageTracker:
         """The manager did not run during part of the latest episode."""
         self._responses: dict[str, tuple[float, api.StatusResponse]] = {}
         self._settling_since: dict[str, float] = {}
+        self._last_active: dict[str, str] = {}
+        """The node of each group that served in the last status with a majority. Farms are omitted."""
         self._down_since: dict[str, float] = {}
         self._changes: dict[tuple[str, int], GroupStatePeriod | None] = {}
 
@@ -159,6 +161,12 @@ class OutageTracker:
     def downtime_seconds(self, group: str) -> float:
         """Return for how many seconds the majority has shown the group as not serving."""
         return self._now - self._down_since.get(group, self._now)
+
+    def has_failed_over(self, name: str) -> bool:
+        """Return whether a two-node policy has moved the group to another node since the majority was lost."""
+        group = self.groups[name]
+        is_moved = self._last_active.get(name, group.holder) != group.holder
+        return is_moved and group.state is GroupState.UP and not group.forced
 
     def serving_change_times(self) -> dict[str, int]:
         """Return when each group that does not serve stopped, and when each group that was down was forced up."""
@@ -326,6 +334,7 @@ class OutageTracker:
             self._to_cluster_micros(self._now),
         )
         self._responses.clear()
+        self._last_active = {view.name: view.active for view in status.groups if is_serving(view) and not view.seats}
         leased = {node.name for node in status.nodes if node.lease.valid}
         for view in status.groups:
             group = self.groups.setdefault(view.name, TrackedGroup())

@@ -89,7 +89,7 @@ async def test_critical_rule_for_one_group_gets_its_outage_and_forced_failover(h
     await harness.advance(10)
     assert harness.take_subjects() == [
         "[Critical] web is down: the cluster has no majority - factory",
-        "[Critical] web is running on n2 without a majority after a forced failover - factory",
+        "[Warning] web is running on n2 without a majority after a forced failover - factory",
     ]
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.incidents import (
+    FAILOVER_QUIET_SECONDS,
     LATE_SECONDS,
     MAX_EVENTS,
     MAX_WAIT_SECONDS,
@@ -13,6 +14,7 @@ from hasys.manager.notifications.incidents import (
     REPEAT_SECONDS,
     RESOLVES,
     IncidentAggregator,
+    has_come,
 )
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import CATALOG, Severity
@@ -24,16 +26,20 @@ def aggregator() -> IncidentAggregator:
     return IncidentAggregator(pb.Incident(cluster="c1", group="web"))
 
 
+def _is_due(incidents: IncidentAggregator, now: float) -> bool:
+    return (due := incidents.due_at()) is not None and has_come(due, now)
+
+
 def _take_due(incidents: IncidentAggregator, now: float) -> pb.Incident:
-    assert incidents.is_due(now)
-    return incidents.take(now, has_recipients=True)
+    assert _is_due(incidents, now)
+    return incidents.take(now, ["kim"])
 
 
 def test_failover_is_one_incident_that_is_due_after_quiet_period(aggregator: IncidentAggregator) -> None:
     for item in failover():
         aggregator.add_event(item, 0.0, item.time.ToNanoseconds() / 1e9)
-    assert aggregator.due_at() == MONDAY + 1.4 + QUIET_SECONDS
-    assert not aggregator.is_due(MONDAY + QUIET_SECONDS)
+    assert aggregator.due_at() == MONDAY + 1.4 + FAILOVER_QUIET_SECONDS
+    assert not _is_due(aggregator, MONDAY + FAILOVER_QUIET_SECONDS)
     incident = _take_due(aggregator, MONDAY + 1.4 + QUIET_SECONDS)
     assert [item.reason for item in incident.events] == ["FailoverStarted", "GroupGranted", "GroupRunning"]
     assert (incident.grade, incident.over) == (Severity.WARNING, True)
@@ -76,7 +82,7 @@ def test_unrelated_recovery_event_does_not_resolve_problem(aggregator: IncidentA
 
 def test_incident_is_due_when_clock_is_set_back(aggregator: IncidentAggregator) -> None:
     aggregator.add_event(event("GroupFailed"), 0.0, MONDAY)
-    assert aggregator.is_due(MONDAY - 3 * 86400)
+    assert _is_due(aggregator, MONDAY - 3 * 86400)
 
 
 def test_late_incident_is_downgraded_when_already_resolved(aggregator: IncidentAggregator) -> None:
