@@ -48,9 +48,11 @@ def hide_command(event: pb.Event) -> None:
 
 
 def hide_cause(event: pb.Event) -> None:
-    """Reduce an event about a node or the cluster to what happened, in place."""
+    """Reduce an event to what happened, in place."""
     try:
-        message = event_catalog.format_message(event.reason, node=event.node, cause=HIDDEN)
+        message = event_catalog.format_message(
+            event.reason, group=event.regarding.name, node=event.node, product=HIDDEN, cause=HIDDEN
+        )
     except KeyError:  # The reason is not in the catalog, or its message has other arguments.
         message = f"{event.reason}: {HIDDEN}"
     set_prose(event, message=message, cause=HIDDEN)

@@ -18,7 +18,7 @@ from hasys.api.schema.kinds import group_of
 from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.prose_fields import CODES_FIELD, get_prose, prose_fields, set_prose, transform_texts
 from hasys.api.schema.redaction import HIDDEN, hide_cause, hide_command, replace_names
-from hasys.api.schema.visible_fields import PUBLIC_REASONS, VISIBLE_FIELDS, WHOLE_MESSAGES, Fields
+from hasys.api.schema.visible_fields import JOINT_REASONS, PUBLIC_REASONS, VISIBLE_FIELDS, WHOLE_MESSAGES, Fields
 from hasys.v1 import objects_pb2 as pb
 
 _Message = TypeVar("_Message", bound=Message)
@@ -137,12 +137,13 @@ class Visibility:
 
     def _redact_event(self, event: pb.Event) -> None:
         hide_command(event)
-        if not self.sees_all_groups and _is_shared(event):
-            event.ClearField("before")
-            texts = (get_prose(event, "message"), get_prose(event, "cause"))
-            # The cause of a failed fence is the output of the fence agent.
-            if event.reason == "FenceFailed" or any(self.redact_names(text) != text for text in texts):
-                hide_cause(event)
+        if self.sees_all_groups or not (_is_shared(event) or event.reason in JOINT_REASONS):
+            return
+        event.ClearField("before")
+        # A cluster is often named like its main group. The cause of a failed fence is the output of the fence agent.
+        texts = (replace_names(get_prose(event, "message"), {event.regarding.name}), get_prose(event, "cause"))
+        if event.reason == "FenceFailed" or any(self.redact_names(text) != text for text in texts):
+            hide_cause(event)
 
     # ------------------------------------------------------------ texts
     def redact_names(self, text: str) -> str:

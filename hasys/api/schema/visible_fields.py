@@ -140,6 +140,9 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
 }  # fmt: skip
 """The audience of each field, by the name of its message. The field ``codes`` follows the texts that it describes."""
 
+JOINT_REASONS = frozenset(("DrillFailed", "AdoptionAbandoned", "AdoptionBlocked"))
+"""The reasons of a group's events whose cause can lie in another group. It is treated like a ``shared_text``."""
+
 PUBLIC_REASONS = frozenset((
     "NodeReady", "NodeNotReady", "NodeLost", "NodeStopped", "NodeDrained", "NodeUndrained", "NodeMaintenanceStarted",
     "NodeMaintenanceEnded", "InterfaceLost", "InterfaceBack", "NetworkLost", "NetworkBack", "PacketsLost",

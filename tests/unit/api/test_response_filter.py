@@ -14,6 +14,7 @@ from hasys.model.coded_messages import encode_codes, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english
 from tests.support.store.builders import CommandLog, group
 
 pytestmark = pytest.mark.anyio
@@ -85,3 +86,22 @@ async def test_administrator_reads_the_whole_inventory_without_elevation(
     inventory = api.InventoryResponse(node="n1")
     inventory.units.add().name = "mariadb.service"
     assert (await web_viewer.apply(inventory) == inventory) == can_elevate
+
+
+async def test_failure_of_a_joint_drill_does_not_describe_the_other_group(web_viewer: ResponseFilter) -> None:
+    cause = "payroll: /srv/salaries is missing"
+    event = pb.Event(
+        reason="DrillFailed", node="n1", regarding={"kind": "Group", "name": "web"}, message=cause, cause=cause
+    )
+    shown = (await web_viewer.apply(pb.Object(event=event))).event
+    assert (shown.message, shown.cause) == (
+        english("event.DrillFailed", group="web", node="n1", cause="(hidden)"),
+        "(hidden)",
+    )
+
+
+async def test_event_of_a_cluster_that_is_named_like_a_hidden_group_stays_readable(web_viewer: ResponseFilter) -> None:
+    event = pb.Event(reason="MajorityLost", regarding={"kind": "Cluster", "name": "payroll"})
+    event.message = english("alert.cluster_no_majority", cluster="payroll")
+    shown = (await web_viewer.apply(pb.Object(event=event))).event
+    assert shown.message == english("alert.cluster_no_majority", cluster="(hidden)")
