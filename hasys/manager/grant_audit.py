@@ -39,8 +39,7 @@ class GrantAudit:
                     cluster=cluster.id,
                     message=event.message,
                 )
-                user = event.actor.removesuffix(f" via {cluster.manager_name}")
-                self._pending.add((event.time.ToMicroseconds() / 1e6, user, action))
+                self._pending.add((event.time.ToMicroseconds() / 1e6, event.actor, action))
                 self._has_pending.set()
 
     async def run(self) -> None:
