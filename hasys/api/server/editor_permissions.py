@@ -37,7 +37,7 @@ EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {
 """For each kind, the editable paths below ``spec``, including their subfields. All others need an administrator."""
 _LIST_INDEX = re.compile(r"\[\d+\]")
 """Matches the index of a list item in a path."""
-_ALLOWED_IF_FALSE = {"Monitor": ("volume.write",), "Group": ("failover.rebootFailedNode",)}
+_ALLOWED_IF_FALSE = {"Monitor": ("volume.write", "tracking"), "Group": ("failover.rebootFailedNode",)}
 """Fields that are always rendered, so that a value of ``false`` does not count as a change."""
 
 
