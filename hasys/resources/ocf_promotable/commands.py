@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Collection, MutableMapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
+from itertools import pairwise
 from xml.sax.saxutils import quoteattr
 
 from hasys.api.schema.promotion import SCORE_ATTRIBUTE, record_of
@@ -147,6 +148,9 @@ _SCOPES = {"reboot": Scope.REBOOT, "forever": Scope.FOREVER} | {scope.value: sco
 
 def _crm_attribute(call: Call, arguments: list[str]) -> Response:
     arguments = [re.sub(r"^--promotion=", "--promotion-of=", argument) for argument in arguments]
+    for index, (option, value) in enumerate(pairwise(arguments)):
+        if option in ("-p", "--promotion") and not value.startswith("-"):  # The name of the resource is optional.
+            arguments[index] = "--promotion-of"
     further = "name n attr-name=", "type t=", "set-name s=", "default d=", "promotion p", "promotion-of="
     options = _parse(arguments, *_ATTRIBUTE_OPTIONS, *further)
     if "promotion" in options or "promotion-of" in options:

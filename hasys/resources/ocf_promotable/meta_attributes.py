@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from hasys.api.schema.promotion import record_of
 from hasys.resources.ocf_promotable.shared_state import GroupState
@@ -37,6 +37,20 @@ def notification_attributes(
     promoted = {"promote": "", "demote": node}.get(operation, notification.promoted)
     lists = _node_lists(state, group, operation, node, promoted)
     return lists | {"notify_type": notification.type, "notify_operation": operation}
+
+
+def resource_lists(attributes: Mapping[str, str], group: GroupState, instance: str) -> dict[str, str]:
+    """Return the lists of instances that correspond to the lists of nodes in ``attributes``, in the same order."""
+    if "notify_active_uname" not in attributes:
+        return {}
+    names = (*_OPERATIONS, "master", "promoted", "slave", "unpromoted", "active")
+    lists = {name: attributes[f"notify_{name}_uname"].split() for name in names}
+    lists["inactive"] = sorted(set(group.nodes).difference(lists["active"]))
+    nodes = sorted(set(group.nodes).union(*lists.values()))
+    return {
+        f"notify_{name}_resource": " ".join(f"{instance}:{nodes.index(node)}" for node in listed) or " "
+        for name, listed in lists.items()
+    }
 
 
 def _node_lists(state: pb.Promotion, group: GroupState, operation: str, node: str, promoted: str) -> dict[str, str]:

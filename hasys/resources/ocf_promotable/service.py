@@ -37,7 +37,7 @@ from hasys.resources.ocf.pending_stops import build_detached_paths, suggest_manu
 from hasys.resources.ocf_promotable import commands
 from hasys.resources.ocf_promotable.command_server import CommandServer
 from hasys.resources.ocf_promotable.commands import Call, Mode, Response
-from hasys.resources.ocf_promotable.meta_attributes import clone_attributes, notification_attributes
+from hasys.resources.ocf_promotable.meta_attributes import clone_attributes, notification_attributes, resource_lists
 from hasys.resources.ocf_promotable.shared_state import GroupState, Sender, SharedState
 from hasys.util import stop_markers
 from hasys.v1 import objects_pb2 as pb
@@ -226,6 +226,7 @@ class PromotableService:
         async with self._lock:
             group = services.get_group(self.resource)
             attributes = {**clone_attributes(self._state.value, group, services.node, action), **(meta or {})}
+            attributes |= resource_lists(attributes, group, instance_name(self._effective_resource()))
             environment = {f"OCF_RESKEY_{META_PREFIX}{name}": value for name, value in attributes.items()}
             environment |= services.server.environment(f"{self.resource.metadata.uid} {mode.name}")
             self._runner.resource, self._ballot_attributes = self._effective_resource(), {}

@@ -10,7 +10,7 @@ import pytest
 from hasys.api.schema.promotion import INFINITY, record_of
 from hasys.resources.ocf_promotable import shared_state
 from hasys.resources.ocf_promotable.commands import NO_SUCH_OBJECT, UNSUPPORTED, Call, Mode, Response
-from hasys.resources.ocf_promotable.meta_attributes import clone_attributes, notification_attributes
+from hasys.resources.ocf_promotable.meta_attributes import clone_attributes, notification_attributes, resource_lists
 from hasys.resources.ocf_promotable.shared_state import CURRENT, GroupState
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -36,6 +36,8 @@ def run(state: pb.Promotion, line: str, node: str = "n2", mode: Mode = Mode.NORM
     [
         ("crm_master -N n2 -l reboot -v 101", 101),
         ("crm_attribute -p -v -INFINITY", -INFINITY),
+        ("crm_attribute -p db -v 100 -N n2", 100),
+        ("crm_attribute -p db:1 -v -INFINITY", -INFINITY),
         ("crm_attribute --promotion -v 5", 5),
         ("crm_attribute --promotion=db --update 5", 5),
         ("crm_attribute -l reboot -N N2 -n master-db:1 -v 100", 100),
@@ -131,3 +133,11 @@ def test_primary_drops_instances_that_are_lost_restarted_or_follow_an_earlier_pr
     shared_state.drop(state, ["n2"], GroupState(NODES))
     assert record_of(state).current == {"n1"}
     assert shared_state.find_departed(state, GroupState(NODES)) == []
+
+
+def test_each_list_of_nodes_has_a_list_of_instances(state: pb.Promotion) -> None:
+    group = GroupState((*NODES, "n3"))
+    lists = resource_lists(clone_attributes(state, group, "n1", "demote"), group, "db")
+    names = ("active", "inactive", "demote", "slave", "start")
+    assert [lists[f"notify_{name}_resource"] for name in names] == ["db:0 db:1", "db:2", "db:0", "db:1", " "]
+    assert not resource_lists(clone_attributes(state, group, "n1", "monitor"), group, "db")
