@@ -10,10 +10,22 @@ primary, so a choice from an outdated report cannot promote the wrong instance.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from hasys.model.coded_messages import msg
+
+
+def explain_wait_for_nodes(lost_nodes: Iterable[str], group: str, node: str) -> str:
+    """Return the message for a group that could start on ``node`` only without the data of the lost nodes."""
+    return msg(
+        "promotable.waiting_for_successor",
+        "waiting for {names}, whose instance may have newer data; to start without that data, run "
+        "'hasys failover {group} --force --accept-loss --to {node}'",
+        names=", ".join(sorted(lost_nodes)),
+        group=group,
+        node=node,
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.promotion_record import PromotionRecord
+from hasys.model.promotion_record import PromotionRecord, explain_wait_for_nodes
 from hasys.placement.node_conditions import condition_of
 
 
@@ -42,7 +42,18 @@ def describe(name: str, group: Group, view: ClusterView) -> str:
         else:
             ready.append(node)
     summary = [msg("promotable.can_be_promoted", "can be promoted on {names}", names=", ".join(ready))] if ready else []
-    return join_texts("; ", summary + others)
+    way_out = _explain_wait(record, group, view) if record is not None and record.term else ""
+    return join_texts("; ", filter(None, (*summary, *others, way_out)))
+
+
+def _explain_wait(record: PromotionRecord, group: Group, view: ClusterView) -> str:
+    """Return what an operator can do if every instance that may be promoted is on a lost node, or ""."""
+    nodes = group.nodes_by_priority
+    live = [node for node in nodes if node in view.nodes and not condition_of(view.nodes[node], view).is_lost]
+    eligible = {node for node in nodes if not record.find_obstacle(node)}
+    if not live or not eligible or eligible.intersection(live) or group.assignment.node in live:
+        return ""
+    return explain_wait_for_nodes(eligible, group.name, live[0])
 
 
 def _explain(node: str, record: PromotionRecord, group: Group) -> str:

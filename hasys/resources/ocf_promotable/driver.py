@@ -13,8 +13,9 @@ import anyio
 
 from hasys.api.schema.promotion import SCORE_ATTRIBUTE, record_of, score_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError
+from hasys.model.promotion_record import explain_wait_for_nodes
 from hasys.ocf.exit_codes import ExitCode
 from hasys.resources import spec_defaults
 from hasys.resources.application.deferred_restart import explain_deferral, wait_while_deferred
@@ -188,12 +189,14 @@ class PromotableDriver(Driver):
             await self.stop(force=True)
         await self._wait_until_eligible_and_running()
         if not self._is_forced and not service.local.is_fenceable:
+            await self._wait_until_applied()
             await self._wait_for_approval()
         async with instance.control:
             await instance.announce(self._claim, notify("pre", "promote", self._node), epoch=self._epoch)
             await self.context.wait_for_permit()
             self._paths.save_record()
             await service.set_fenceable(is_fenceable=True)
+            instance.follower.set_obstacle("")
         result = await service.run("promote")
         if result.code != ExitCode.SUCCESS or (result := await service.monitor()).code not in PROMOTED_CODES:
             raise TemporaryError(result.cause)
@@ -242,21 +245,23 @@ class PromotableDriver(Driver):
             with anyio.move_on_after(REPORT_GRACE_SECONDS):
                 await self._state.wait_until(lambda: not self._state.record.successors)
             await self._wait_while_successors_are_lost()
-        if not self._is_forced and (obstacle := self._state.record.find_obstacle(self._node)):
-            raise PermanentError(obstacle)
+        await self._give_way_unless_eligible()
+
+    async def _give_way_unless_eligible(self) -> None:
+        """Raise ``PermanentError`` if another node must take over. Wait for that node first if it is lost."""
+        while not self._is_forced and (obstacle := self._state.record.find_obstacle(self._node)):
+            group, fault = self._instance.group, self._instance.follower.fault
+            nodes = {node for node in group.nodes if not self._state.record.find_obstacle(node)}
+            if not nodes or not nodes <= group.lost_nodes:
+                raise PermanentError(join_texts("; ", filter(None, (fault, obstacle))))
+            waiting = explain_wait_for_nodes(nodes, self.context.instance.group, self._node)
+            self.set_state(State.STARTING, join_texts("; ", filter(None, (fault, waiting))))
+            await self._state.wait_for_change()
 
     async def _wait_while_successors_are_lost(self) -> None:
         """Wait for the nodes whose instances may have newer data. If they have rebooted, this one is the newest."""
         while (nodes := self._state.record.successors) and nodes <= self._instance.group.lost_nodes:
-            message = msg(
-                "promotable.waiting_for_successor",
-                "waiting for {names}, whose instance may have newer data; to start without that data, run "
-                "'hasys failover {group} --force --accept-loss --to {node}'",
-                names=", ".join(sorted(nodes)),
-                group=self.context.instance.group,
-                node=self._node,
-            )
-            self.set_state(State.STARTING, message)
+            self.set_state(State.STARTING, explain_wait_for_nodes(nodes, self.context.instance.group, self._node))
             await self._state.wait_for_change()
 
     def _take_first_or_forced_term(self, state: pb.Promotion) -> None:
@@ -275,7 +280,8 @@ class PromotableDriver(Driver):
         """Send the notifications that a primary which was lost or fenced could not send."""
         if self._state.record.promoted and not self._service.local.is_fenceable:
             # The notifications come first, so that the instances have applied what they received before an election.
-            await self._instance.announce(self._end_lost_term, timeout=0)
+            await self._state.change(self._end_lost_term)
+            await self._wait_until_applied()
             await self._state.change(shared_state.clear_reboot_attributes(self._state.record.primary))
 
     def _end_lost_term(self, state: pb.Promotion) -> None:
@@ -285,6 +291,44 @@ class PromotableDriver(Driver):
                 shared_state.mark_stopped(state.primary)(state)
             notify("post", "demote", state.primary)(state)
             notify("post", "stop", state.primary)(state)
+
+    def _find_unfinished(self) -> set[str]:
+        """Return the nodes that must apply what they received before this one is promoted."""
+        if self._is_forced or self._node == self._state.record.primary:
+            return set()
+        # An election compares what the instances have applied, and any of them may have acknowledged a write alone.
+        group = self._instance.group
+        voters = set(group.nodes) - group.lost_nodes if self._state.record.elects else set()
+        return shared_state.find_unfinished(self._state.value) & {self._node, *voters}
+
+    async def _wait_until_applied(self) -> None:
+        """Wait until the last primary's writes are applied. Raise ``PermanentError`` if another node must take over."""
+        deadline = anyio.current_time() + await self._service.timeout_of("notify")
+        quiet_until = anyio.current_time() + BARRIER_SECONDS
+        while nodes := self._find_unfinished():
+            record, obstacle = self._state.record, self._instance.follower.obstacle
+            cause = concat(", ".join(sorted(nodes)), *((" (", obstacle, ")") if obstacle else ()))
+            if self._node not in record.current:
+                break
+            if anyio.current_time() >= deadline and record.primary in record.current - self._instance.group.lost_nodes:
+                # In a switchover, the demoted primary can serve again at once.
+                raise PermanentError(
+                    msg(
+                        "promotable.not_applied", "the received writes were not applied in time on {cause}", cause=cause
+                    )
+                )
+            message = msg(
+                "promotable.waiting_until_applied",
+                "waiting until the received writes are applied on {cause}; to give them up, run "
+                "'hasys failover {group} --force --accept-loss --to {node}'",
+                cause=cause,
+                group=self.context.instance.group,
+                node=self._node,
+            )
+            if obstacle or anyio.current_time() >= quiet_until:
+                self.set_state(State.STARTING, message)
+            await self._state.wait_for_change()
+        await self._give_way_unless_eligible()
 
     async def _wait_for_approval(self) -> None:
         """Wait until the resource agent allows the promotion. Raise ``PermanentError`` if it prefers another node."""

@@ -27,8 +27,9 @@ from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.ocf.actions import ActionResult
 from hasys.resources.ocf_promotable import shared_state
 from hasys.resources.ocf_promotable.commands import Mode
+from hasys.resources.ocf_promotable.follower import Follower
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
-from hasys.resources.ocf_promotable.shared_state import CURRENT, Change, GroupState, SharedState, last_sequence, notify
+from hasys.resources.ocf_promotable.shared_state import Change, GroupState, SharedState, last_sequence, notify
 from hasys.util.files import replace_file
 from hasys.v1 import objects_pb2 as pb
 
@@ -45,8 +46,6 @@ STABLE_RUN_SECONDS = 60.0
 """The time after a start at which the delay is reset."""
 BARRIER_SECONDS = 10.0
 """The time that an action waits for the other nodes to handle a notification."""
-JOIN_SECONDS = 10.0
-"""The time for which a successful action counts as evidence that the instance follows the primary."""
 
 
 class Instance:
@@ -57,6 +56,7 @@ class Instance:
         self.node = services.node
         self.state = SharedState(services.node, resource, services.send)
         self.service = PromotableService(services, resource, self.state)
+        self.follower = Follower(services, self.service, self.state, lambda: self.has_primary)
         if predecessor is None or predecessor.is_finished:
             self.service.load_record()
         self.problem = ""
@@ -104,7 +104,8 @@ class Instance:
                 await self.state.wait_until(lambda: predecessor.is_finished)
                 self._predecessor = None
             async with anyio.create_task_group() as tasks:
-                for step in (self._reconcile, self._handle_next_notification, self._report_status):
+                steps = self._reconcile, self._handle_next_notification, self.follower.check_if_due, self._report_status
+                for step in steps:
                     tasks.start_soon(self._repeat, step)
         self._idle.set()
 
@@ -265,7 +266,8 @@ class Instance:
         is_faulty = self._failed_checks >= FAILURES_BEFORE_RESTART or self.service.has_old_parameters
         if not self.has_primary:
             return is_faulty and not is_current and self._is_cold_start
-        return is_faulty or not (is_current or self._is_handling or self._find_next_notification())
+        may_join = self.follower.is_watched or self._is_handling or self._find_next_notification()
+        return is_faulty or not (is_current or may_join)
 
     async def _stop(self) -> None:
         def leave(state: pb.Promotion) -> None:
@@ -312,6 +314,7 @@ class Instance:
     async def _run_start_action(self) -> None:
         service, handled = self.service, last_sequence(self.state.value)
         service.begin()
+        self.follower.set_obstacle("")
         try:
             result = await service.run("start")
             if result.code != ExitCode.SUCCESS:
@@ -336,7 +339,7 @@ class Instance:
         await anyio.sleep(1.0)  # A server that cannot replicate from this primary finds that out after its start.
         await self._evaluate(await self.service.monitor())
         if not self.problem:
-            await self._join(term)
+            await self.follower.follow(term)
 
     async def _while_primary_lasts(self, work: Callable[[], Awaitable[None]]) -> None:
         """Run an action that waits for the primary, and cancel it if that primary goes away."""
@@ -355,20 +358,6 @@ class Instance:
             tasks.cancel_scope.cancel()
         if error is not None:
             raise error
-
-    async def _join(self, term: int) -> None:
-        """Record that the instance follows the primary of ``term``."""
-
-        def join(state: pb.Promotion) -> None:
-            instance = state.instances[self.node]
-            if state.term == term and state.promoted and instance.running and self.service.local.is_running:
-                instance.data, instance.term = CURRENT, term
-
-        was_current = self.node in self.state.record.current
-        with anyio.move_on_after(JOIN_SECONDS):
-            await self.state.change(join)
-        if not was_current and self.node in self.state.record.current:
-            self.record_event("InstanceJoined", self.state.record.primary)
 
     # ------------------------------------------------------------ notifications
     async def announce(self, *changes: Change, epoch: int = 0, timeout: float = BARRIER_SECONDS) -> None:
@@ -407,13 +396,17 @@ class Instance:
             self._is_handling = True
             try:
                 if notification.sequence > self.service.local.handled and not self.service.has_lost_processes:
-                    self.service.update_record(handled=notification.sequence)
                     await self._deliver(notification)
                 await self.state.change(acknowledge)
             finally:
                 self._is_handling = False
 
     async def _deliver(self, notification: pb.PromotionNotification) -> None:
+        if shared_state.is_demotion(notification) and notification.node != self.node:
+            await self.follower.finish(notification)  # The next agent repeats this if it is interrupted.
+            self.service.update_record(handled=max(notification.sequence, self.service.local.handled))
+            return
+        self.service.update_record(handled=notification.sequence)
         if notification.operation == "elect":
             await self.service.monitor(Mode.BALLOT)
         elif (notification.type, notification.operation) != ("post", "promote") or notification.node == self.node:
@@ -427,7 +420,7 @@ class Instance:
         result = await self.service.notify(notification)
         if result.code != ExitCode.SUCCESS:
             raise TemporaryError(result.cause)
-        await self._join(notification.term)
+        await self.follower.follow(notification.term)
 
     # ------------------------------------------------------------ status
     async def _report_status(self) -> None:
@@ -439,8 +432,8 @@ class Instance:
         local, record = self.service.local, self.state.record
         if local.is_fenceable and local.is_running:
             return "Primary" if record.is_serving and record.primary == self.node else "Promoting", ""
-        if self.problem:
-            return "Broken", self.problem
+        if problem := self.problem or self.follower.fault:
+            return "Broken", problem
         if self._is_starting:
             return "Starting", ""
         if not local.is_running:

@@ -34,7 +34,7 @@ from hasys.resources.ocf import processes
 from hasys.resources.ocf.actions import ActionResult, ActionRunner
 from hasys.resources.ocf.instance_record import InstanceRecord, build_stop_error, encode_resource
 from hasys.resources.ocf.pending_stops import build_detached_paths, suggest_manual_stop
-from hasys.resources.ocf_promotable import commands
+from hasys.resources.ocf_promotable import commands, mysql
 from hasys.resources.ocf_promotable.command_server import CommandServer
 from hasys.resources.ocf_promotable.commands import Call, Mode, Response
 from hasys.resources.ocf_promotable.meta_attributes import clone_attributes, notification_attributes, resource_lists
@@ -83,7 +83,11 @@ class LocalRecord:
     is_fenceable: bool = False
     """Whether the processes are in the cgroup that a fence kills, so that the instance may be promoted."""
     handled: int = 0
-    """The last notification whose action has begun. None is repeated, because not every agent tolerates that."""
+    """The last notification whose action has begun, or for ``post-demote`` has ended. No other one may be repeated."""
+    followed_term: int = 0
+    """The term of the primary to which a MariaDB or MySQL server was pointed."""
+    received: str = ""
+    """The latest GTIDs that a MariaDB server is known to have received. It forgets them with its relay log."""
 
     @property
     def needs_demotion(self) -> bool:
@@ -190,6 +194,11 @@ class PromotableService:
         """Return the agent's metadata. Raise ``HasysError`` if the agent cannot run here."""
         return self._runner.metadata or await self._runner.load()
 
+    async def load_parameters(self) -> dict[str, str]:
+        """Return the parameters as the agent sees them, with their defaults and secrets."""
+        defaults = {entry.name: entry.default for entry in (await self._runner.load()).parameters if entry.default}
+        return {**defaults, **self._effective_resource().spec.parameters, **self._runner.secrets}
+
     async def validate(self) -> None:
         """Raise ``HasysError`` unless the agent is promotable and the secrets can be read.
 
@@ -230,6 +239,8 @@ class PromotableService:
             environment = {f"OCF_RESKEY_{META_PREFIX}{name}": value for name, value in attributes.items()}
             environment |= services.server.environment(f"{self.resource.metadata.uid} {mode.name}")
             self._runner.resource, self._ballot_attributes = self._effective_resource(), {}
+            if action == "start" and mysql.is_mysql(spec.agent) and self._state.record.primary == services.node:
+                environment |= await self._keep_binary_log()
             began = anyio.current_time()
             result = await self._runner.run(
                 action,
@@ -246,6 +257,13 @@ class PromotableService:
                 written = sorted(self._ballot_attributes.items())
                 self.ballot = hashlib.sha256(repr(written).encode()).hexdigest()[:16] if written else ""
             return result
+
+    async def _keep_binary_log(self) -> dict[str, str]:
+        """Return the variables for the start of a server whose last commits may exist nowhere else."""
+        options = mysql.primary_start_options(self.resource.spec.agent)
+        log.info("%s/%s: the last primary starts with %s", self.ref.group, self.ref.name, options)
+        configured = (await self.load_parameters()).get("additional_parameters", "")
+        return {"OCF_RESKEY_additional_parameters": f"{configured.strip()} {options}"}
 
     async def execute_command(self, mode: Mode, argv: Sequence[str]) -> Response:
         """Execute a Pacemaker command for an action."""
@@ -293,7 +311,8 @@ class PromotableService:
 
     def begin(self) -> None:
         """Record that hasys is responsible for the instance from now on, with the parameters in the spec."""
-        self.update_record(manifest=encode_resource(self.resource), is_running=False, has_processes=False)
+        manifest = encode_resource(self.resource)
+        self.update_record(manifest=manifest, is_running=False, has_processes=False, followed_term=0, received="")
 
     async def collect_processes(self) -> None:
         """Move the processes that ``su`` has put into a login session into the instance's cgroup.

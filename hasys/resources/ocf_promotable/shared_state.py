@@ -111,6 +111,16 @@ def last_sequence(state: pb.Promotion) -> int:
     return state.notifications[-1].sequence if state.notifications else 0
 
 
+def is_demotion(notification: pb.PromotionNotification) -> bool:
+    return (notification.type, notification.operation) == ("post", "demote")
+
+
+def find_unfinished(state: pb.Promotion) -> set[str]:
+    """Return the current Standbys that have yet to apply what they received from the last primary."""
+    sequence = max((entry.sequence for entry in state.notifications if is_demotion(entry)), default=0)
+    return {node for node in record_of(state).current - {state.primary} if state.instances[node].handled < sequence}
+
+
 def notify(notification_type: str, operation: str, node: str) -> Change:
     """Return the change that sends a notification about an action on ``node`` to every running instance."""
     identifier = secrets.token_hex(8)

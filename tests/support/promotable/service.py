@@ -183,12 +183,14 @@ def _resource_message(group: Mapping[str, Any]) -> str:
 
 
 @contextmanager
-def promotable_service(product: Product, nodes: Sequence[str] = ("n1", "n2")) -> Iterator[PromotableService]:
+def promotable_service(
+    product: Product, nodes: Sequence[str] = ("n1", "n2"), profile: str = "default"
+) -> Iterator[PromotableService]:
     """Yield a cluster on which the product is installed but not applied. Two nodes get a witness."""
     if not product.is_installed:
         pytest.skip(f"needs resource-agents and {product.program}: make promotable")
     with lab_or_skip() as lab:
-        cluster = Cluster(lab, nodes=nodes, witness="w" if len(nodes) == 2 else None)
+        cluster = Cluster(lab, nodes=nodes, witness="w" if len(nodes) == 2 else None, profile=profile)
         cluster.start()
         service = PromotableService(cluster, product)
         service.install()

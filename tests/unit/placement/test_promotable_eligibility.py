@@ -104,3 +104,10 @@ def test_restored_backup_makes_no_instance_eligible() -> None:
     status.promotion.instances["n1"].data = pb.PromotableInstance.Current
     forget_primary(status)
     assert has_message(promotion_record_of(status).find_obstacle("n1"), "promotable.primary_unknown")
+
+
+@pytest.mark.parametrize(("current", "is_blocked"), [(N1, True), (BOTH, False)])
+def test_status_names_the_way_out_if_only_a_lost_node_has_the_data(current: frozenset[str], is_blocked: bool) -> None:
+    group = group_with(replace(SERVING, current=current), holder="")
+    text = promotable_eligibility.describe("db", group, make_view(group, unreachable="n1"))
+    assert has_message(text, "promotable.waiting_for_successor", names="n1", group="shop", node="n2") == is_blocked

@@ -22,6 +22,7 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import PermanentError, ResourceInstance, State, StopTarget, TemporaryError
 from hasys.resources.ocf import actions
+from hasys.resources.ocf_promotable import follower, mysql
 from hasys.resources.ocf_promotable.command_server import CommandServer
 from hasys.resources.ocf_promotable.commands import Mode, Response
 from hasys.resources.ocf_promotable.driver import PromotableDriver
@@ -33,7 +34,7 @@ from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support import waiting
-from tests.support.messages import pattern
+from tests.support.messages import has_message, pattern
 from tests.support.resources.driver_harness import DriverHarness
 
 pytestmark = [
@@ -60,6 +61,7 @@ monitor) exit "$(cat role 2>/dev/null || echo 7)";;
 esac
 """
 """An agent whose file ``role`` has the result of ``monitor``. Each action first runs ACTION.sh, if that exists."""
+SCRIPTED, MARIADB = "ocf:test:Scripted", "ocf:heartbeat:mariadb"
 START_DAEMON = "sleep 1000 & echo $! >daemon"
 
 
@@ -72,11 +74,11 @@ class Node:
         self.base = Cgroup(cluster.base.path / name)
         self.records, self.outputs = RuntimeRecords(self.directory / "records"), OutputFiles(self.directory / "output")
         self.server = CommandServer(self.directory / "commands", self.directory / "s", self._execute, cluster.tasks)
-        services = NodeServices(
+        self.services = NodeServices(
             name, self.base, self.records, self.outputs, self.directory / "data", self.server, cluster.tasks,
             cluster.send, lambda _: cluster.group, lambda *_: None, lambda *event: cluster.events.append(str(event)),
         )  # fmt: skip
-        self.instance = Instance(services, self.localize(cluster.resource))
+        self.instance = Instance(self.services, self.localize(cluster.resource))
 
     def localize(self, resource: pb.OcfResource) -> pb.OcfResource:
         """Return a copy with an instance name of its own, so that this node does not find another's processes."""
@@ -94,6 +96,15 @@ class Node:
     @property
     def is_promoted(self) -> bool:
         return self.cluster.read_log(f"{self.name}/role") == "8\n"
+
+    async def lose(self) -> None:
+        await self.instance._end_supervision()
+        self.cluster.group = replace(self.cluster.group, lost_nodes=frozenset({self.name}))
+
+    async def restart_agent(self) -> None:
+        await self.instance._end_supervision()
+        self.instance = Instance(self.services, self.localize(self.cluster.resource))
+        self.instance.ensure_supervised()
 
     def assign(self) -> PromotableDriver:
         """Assign the group to this node at a new epoch, and return the driver."""
@@ -117,13 +128,13 @@ class Node:
 
 
 class Cluster(DriverHarness):
-    """The nodes n1 and n2, and their store."""
+    """The nodes and their store."""
 
-    def __init__(self, directory: Path, tasks: TaskGroup) -> None:
+    def __init__(self, directory: Path, tasks: TaskGroup, agent: str, nodes: tuple[str, ...]) -> None:
         super().__init__(directory)
-        self.tasks, self.group, self.epoch = tasks, GroupState(("n1", "n2")), 0
+        self.tasks, self.group, self.epoch = tasks, GroupState(nodes), 0
         spec = pb.OcfResourceSpec(
-            agent="ocf:test:Scripted",
+            agent=agent,
             promotable=True,
             parameters={"dir": str(directory)},
             restart=pb.Restart(retries=1, backoff=duration(0)),
@@ -159,9 +170,19 @@ class Cluster(DriverHarness):
 
 
 @asynccontextmanager
-async def start_cluster(directory: Path, start_script: str = START_DAEMON) -> AsyncIterator[Cluster]:
+async def running(driver: PromotableDriver) -> AsyncIterator[None]:
     async with anyio.create_task_group() as tasks:
-        cluster = Cluster(directory, tasks)
+        tasks.start_soon(driver.run)
+        yield
+        tasks.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def start_cluster(
+    directory: Path, start_script: str = START_DAEMON, *, agent: str = SCRIPTED, nodes: tuple[str, ...] = ("n1", "n2")
+) -> AsyncIterator[Cluster]:
+    async with anyio.create_task_group() as tasks:
+        cluster = Cluster(directory, tasks, agent, nodes)
         try:
             for node in cluster.nodes:
                 node.script("start", start_script)
@@ -177,10 +198,12 @@ async def start_cluster(directory: Path, start_script: str = START_DAEMON) -> As
 def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OCF_ROOT", str(tmp_path))
     monkeypatch.setattr(actions, "STATE_DIRECTORY", tmp_path / "state")
-    path = tmp_path / "resource.d/test/Scripted"
-    path.parent.mkdir(parents=True)
-    path.write_text(AGENT)
-    path.chmod(0o755)
+    monkeypatch.setattr(follower, "RETRY_SECONDS", 0.05)
+    for name in ("test/Scripted", "heartbeat/mariadb"):
+        path = tmp_path / "resource.d" / name
+        path.parent.mkdir(parents=True)
+        path.write_text(AGENT)
+        path.chmod(0o755)
 
 
 def marker_of(driver: PromotableDriver) -> str:
@@ -273,10 +296,9 @@ async def test_lost_primary_with_a_higher_score_and_a_hung_notification_do_not_p
         await n1.promote()
         cluster.set_score("n1", 1000)
         cluster.set_score("n2", 1)
-        n2.script("notify", '[ "$OCF_RESKEY_CRM_meta_notify_operation" != demote ] || sleep 1000')
+        n2.script("notify", '[ "$OCF_RESKEY_CRM_meta_notify_operation" != stop ] || sleep 1000')
         cluster.update(lambda resource: resource.spec.timeouts.notify.CopyFrom(duration(0.2)))
-        await n1.instance._end_supervision()
-        cluster.group = replace(cluster.group, lost_nodes=frozenset({"n1"}))
+        await n1.lose()
         await n2.promote()
         assert n2.is_promoted
 
@@ -293,3 +315,177 @@ async def test_new_agent_needs_no_free_disk_space_for_commands_that_are_installe
         server._install_commands()
         await anyio.Path(tmp_path / "n1/commands/.stub.new").symlink_to("/dev/full")
         await server.ensure_listening()
+
+
+# ---------------------------------------------------------------- writes that a Standby has received but not applied
+def block_post_demote(node: Node, failure: str) -> None:
+    """Make the notification fail until the file ``proceed`` exists, and log each attempt."""
+    kind = "$OCF_RESKEY_CRM_meta_notify_type-$OCF_RESKEY_CRM_meta_notify_operation"
+    node.script("notify", f"[ {kind} != post-demote ] || [ -e proceed ] || {{ echo >>attempts; {failure}; }}")
+
+
+@pytest.mark.parametrize("failure", ["exit 1", "timeout", "restart of the agent"])
+async def test_failover_waits_until_post_demote_has_succeeded(tmp_path: Path, failure: str) -> None:
+    async with start_cluster(tmp_path) as cluster:
+        n1, n2 = cluster.nodes
+        await n1.promote()
+        block_post_demote(n2, failure if failure == "exit 1" else "sleep 1000")
+        if failure == "timeout":
+            cluster.update(lambda resource: resource.spec.timeouts.notify.CopyFrom(duration(0.5)))
+        await n1.lose()
+        if failure == "restart of the agent":
+            async with running(n2.assign()):
+                await cluster.until(lambda: bool(cluster.read_log("n2/attempts")))
+            await n2.restart_agent()
+        async with running(n2.assign()):
+            await cluster.until(lambda: len(cluster.read_log("n2/attempts")) > 1 or n2.is_promoted)
+            assert not n2.is_promoted
+            await anyio.Path(n2.directory / "proceed").touch()
+            cluster.update(lambda resource: resource.spec.ClearField("timeouts"))
+        await n2.restart_agent()
+        await n2.promote()
+
+
+async def test_blocked_failover_names_its_cause_and_can_be_forced(tmp_path: Path) -> None:
+    async with start_cluster(tmp_path) as cluster:
+        n1, n2 = cluster.nodes
+        await n1.promote()
+        block_post_demote(n2, "echo ocf-exit-reason:locked; exit 1")
+        await n1.lose()
+        async with running(driver := n2.assign()):
+            await cluster.until(lambda: "locked" in driver.condition.message)
+            assert has_message(driver.condition.message, "promotable.waiting_until_applied", group="web", node="n2")
+        cluster.group = replace(cluster.group, loss_accepted_epoch=cluster.epoch + 1)
+        await n2.promote()
+
+
+async def test_blocked_switchover_fails_so_that_the_demoted_primary_can_serve_again(tmp_path: Path) -> None:
+    async with start_cluster(tmp_path) as cluster:
+        n1, n2 = cluster.nodes
+        block_post_demote(n2, "exit 1")
+        await (await n1.promote()).stop(force=False)
+        cluster.update(lambda resource: resource.spec.timeouts.notify.CopyFrom(duration(0.2)))
+        with (
+            anyio.fail_after(waiting.LIMIT_SECONDS),
+            pytest.raises(PermanentError, match=pattern("promotable.not_applied")),
+        ):
+            await n2.assign().run()
+        assert not n1.instance.state.record.find_obstacle("n1")
+
+
+async def test_election_waits_for_every_standby_that_may_have_acknowledged_a_write(tmp_path: Path) -> None:
+    async with start_cluster(tmp_path, nodes=("n1", "n2", "n3")) as cluster:
+        n1, n2, n3 = cluster.nodes
+        await n1.promote()
+        cluster.update(lambda resource: setattr(resource.status.promotion, "elects", True))
+        n2.script("monitor", 'crm_attribute -p "$OCF_RESOURCE_INSTANCE" -v 100')
+        block_post_demote(n3, "exit 1")
+        await n1.lose()
+        async with running(n2.assign()):
+            await cluster.until(lambda: len(cluster.read_log("n3/attempts")) > 2)
+            assert all(entry.operation != "elect" for entry in cluster.resource.status.promotion.notifications)
+            await anyio.Path(n3.directory / "proceed").touch()
+            await cluster.until(lambda: n2.is_promoted)
+
+
+class MariaDB:
+    """The answers of a primary and its replica, which begin with the same five transactions."""
+
+    def __init__(self) -> None:
+        self.primary: str | None = "0-1-5"
+        self.replica = {
+            "Master_Host": "n1", "Using_Gtid": "Current_Pos", "Gtid_IO_Pos": "0-1-5", "Slave_Pos": "0-1-5",
+            "Slave_IO_Running": "Yes", "Slave_SQL_Running": "Yes",
+        }  # fmt: skip
+        self.primary_queries = 0
+
+    async def read_status(self) -> mysql.ReplicaStatus:
+        return mysql.ReplicaStatus(dict(self.replica))
+
+    async def read_position(self, host: str, replica: mysql.ReplicaStatus) -> str:
+        self.primary_queries += 1
+        if self.primary is None:
+            raise TemporaryError("no answer")
+        return self.primary
+
+
+@pytest.fixture
+def mariadb(monkeypatch: pytest.MonkeyPatch) -> MariaDB:
+    servers = MariaDB()
+    monkeypatch.setattr(mysql, "Client", lambda _: servers)
+    monkeypatch.setattr(follower, "POLL_SECONDS", 0.01)
+    return servers
+
+
+@pytest.mark.parametrize(
+    ("change", "code"),
+    [
+        ({"Slave_Pos": "0-1-9"}, ""),
+        ({"Gtid_IO_Pos": "0-1-5"}, "promotable.relay_log_lost"),
+        ({"Slave_IO_Running": "No", "Slave_SQL_Running": "No"}, "promotable.relay_log_lost"),
+        ({"Slave_SQL_Running": "No", "Last_SQL_Errno": "1062"}, "promotable.apply_error"),
+    ],
+)
+async def test_mariadb_is_promoted_only_with_its_relay_log_applied(
+    tmp_path: Path, mariadb: MariaDB, change: dict[str, str], code: str
+) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        await n1.promote()
+        block_post_demote(n2, "true")
+        mariadb.replica["Gtid_IO_Pos"] = "0-1-9"
+        await n1.lose()
+        async with running(driver := n2.assign()):
+            await cluster.until(lambda: has_message(driver.condition.message, "promotable.relay_log_pending"))
+        await n2.restart_agent()
+        mariadb.replica |= change
+        if code:
+            async with running(driver := n2.assign()):
+                await cluster.until(lambda: has_message(driver.condition.message, "promotable.waiting_for_successor"))
+            assert has_message(driver.condition.message, code)
+            cluster.group = replace(cluster.group, lost_nodes=frozenset())
+            with anyio.fail_after(waiting.LIMIT_SECONDS), pytest.raises(PermanentError, match="n1"):
+                await n2.assign().run()
+            assert not n2.instance.state.record.find_obstacle("n1")
+        else:
+            await n2.promote()
+        assert bool(cluster.read_log("n2/attempts")) == n2.is_promoted == (not code)
+
+
+async def test_restarted_mariadb_is_current_only_once_it_has_caught_up(tmp_path: Path, mariadb: MariaDB) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        await n1.promote()
+        mariadb.primary, mariadb.primary_queries = "0-1-9", 0
+        n2.instance.service.cgroup.kill()
+        await cluster.until(lambda: mariadb.primary_queries > 0)
+        daemon = cluster.read_log("n2/daemon")
+        await n2.restart_agent()
+        await cluster.until(lambda: mariadb.primary_queries > 3)
+        assert n2.instance.state.record.current == {"n1"}
+        mariadb.replica["Gtid_IO_Pos"] = "0-1-9"
+        await cluster.until(lambda: "n2" in n2.instance.state.record.current)
+        assert cluster.read_log("n2/daemon") == daemon
+
+
+async def test_disconnected_mariadb_stays_current_until_its_primary_is_known_to_be_ahead(
+    tmp_path: Path, mariadb: MariaDB
+) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        cluster.update(lambda resource: resource.spec.check_interval.CopyFrom(duration(0.2)))
+        await n1.promote()
+        mariadb.primary, mariadb.primary_queries, mariadb.replica["Slave_IO_Running"] = None, 0, "Connecting"
+        await cluster.until(lambda: mariadb.primary_queries > 1)
+        assert "n2" in n2.instance.state.record.current
+        mariadb.primary = "0-1-6"
+        await cluster.until(lambda: "n2" not in n2.instance.state.record.current)
+
+
+async def test_only_the_last_primary_of_mariadb_recovers_as_a_primary(tmp_path: Path, mariadb: MariaDB) -> None:
+    script = f'echo "$OCF_RESKEY_additional_parameters" >options; {START_DAEMON}'
+    async with start_cluster(tmp_path, script, agent=MARIADB) as cluster:
+        cluster.update(lambda resource: resource.spec.parameters.update(additional_parameters="--port=1"))
+        await cluster.nodes[0].promote()
+        assert cluster.read_log("n1/options").startswith("--port=1 --loose-init-rpl-role=MASTER ")
+        assert cluster.read_log("n2/options") == "--port=1\n"

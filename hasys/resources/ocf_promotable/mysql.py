@@ -1,0 +1,180 @@
+"""Ask a MariaDB or MySQL server how far it has replicated, which its resource agents do not tell reliably.
+
+A replica acknowledges a commit when it has written it to its relay log. The agents delete that log in ``post-demote``,
+and report success even if the SQL thread is stopped or parallel workers have yet to apply it.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+import anyio
+
+from hasys.api.schema.kinds.ocf_resource import is_standard_agent
+from hasys.model.coded_messages import msg, program_output
+from hasys.ocf.environment import SYSTEM_PATH
+from hasys.resources.driver import TemporaryError
+
+QUERY_TIMEOUT_SECONDS = 10.0
+_APPLIED = "@@gtid_current_pos AS Current_Pos, @@gtid_slave_pos AS Slave_Pos"
+_STATUS = rf"SHOW SLAVE STATUS\G SELECT 1 AS Answered /*M! , {_APPLIED} */\G"
+"""MySQL skips the comment. The applied position is read last, so that a replica without lag shows none."""
+_THREADS = (
+    "SELECT GROUP_CONCAT(id) AS Threads FROM information_schema.processlist "
+    r"WHERE user = 'system user' AND command <> 'Daemon'\G"
+)
+_TLS_FILES = {"ssl-ca": "Master_SSL_CA_File", "ssl-cert": "Master_SSL_Cert", "ssl-key": "Master_SSL_Key"}
+
+
+def is_mysql(agent: str) -> bool:
+    return is_standard_agent(agent, ("mariadb", "mysql"))
+
+
+def primary_start_options(agent: str) -> str:
+    """Return the server options with which the last primary keeps its whole binary log after a crash.
+
+    A server that recovers as a replica rolls back its last commits, in order to receive them from the new primary.
+    """
+    options = "--loose-init-rpl-role=MASTER"
+    if is_standard_agent(agent, ("mariadb",)):
+        # This selects the recovery before 10.6.19 and 10.11.9. The agent turns it on again after the start.
+        options += " --loose-rpl-semi-sync-slave-enabled=OFF"
+    return options
+
+
+def _parse_position(position: str) -> dict[str, int]:
+    """Return the highest sequence number of each domain in a list of MariaDB's GTIDs."""
+    return dict(sorted((domain, int(number)) for domain, number in re.findall(r"(\d+)-\d+-(\d+)", position)))
+
+
+def count_missing(position: str, target: str) -> int:
+    """Return the number of transactions by which one list of GTIDs is behind another."""
+    reached = _parse_position(position)
+    return sum(max(number - reached.get(domain, 0), 0) for domain, number in _parse_position(target).items())
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaStatus:
+    """The columns of ``SHOW SLAVE STATUS``, and the position that the server has applied."""
+
+    columns: Mapping[str, str]
+
+    def __getitem__(self, name: str) -> str:
+        return self.columns.get(name, "")
+
+    @property
+    def uses_gtids(self) -> bool:
+        return self["Using_Gtid"] not in ("", "No")
+
+    @property
+    def applied(self) -> str:
+        return f"{self['Current_Pos']},{self['Slave_Pos']}"
+
+    @property
+    def received(self) -> str:
+        """The position of the complete transactions in the relay log or the tables, or "" without GTIDs."""
+        return f"{self['Gtid_IO_Pos']},{self.applied}" if self.uses_gtids else ""
+
+    @property
+    def is_receiving(self) -> bool:
+        return self["Slave_IO_Running"] == "Yes"
+
+    @property
+    def is_applying(self) -> bool:
+        return self["Slave_SQL_Running"] == "Yes"
+
+    @property
+    def has_apply_error(self) -> bool:
+        return not self.is_applying and self["Last_SQL_Errno"] not in ("", "0")
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether the relay log has complete transactions that are not applied."""
+        if self.uses_gtids:
+            return count_missing(self.applied, self.received) > 0
+        read = self["Master_Log_File"], self["Read_Master_Log_Pos"]
+        # The positions never meet if the primary was lost while it sent a transaction.
+        is_at_end = "read all relay log" in self["Slave_SQL_Running_State"]
+        return read != (self["Relay_Master_Log_File"], self["Exec_Master_Log_Pos"]) and not is_at_end
+
+    def has_lost(self, position: str) -> bool:
+        """Return whether the replica cannot reach a position that it had received, unless a primary sends it again."""
+        is_stopped = self["Slave_IO_Running"] == "No" and not self.is_applying  # Any start then deletes the relay log.
+        return count_missing(self.applied if is_stopped else self.received or self.applied, position) > 0
+
+    def explain_stopped_thread(self) -> str:
+        """Return why the replica does not receive or does not apply transactions, or "" if it does both."""
+        if self.has_apply_error:  # The text of the error can contain rows, which do not belong in a status.
+            return msg(
+                "promotable.apply_error",
+                "replication has stopped with error {number}; see SHOW SLAVE STATUS",
+                number=self["Last_SQL_Errno"],
+            )
+        if not self.is_applying or self["Slave_IO_Running"] == "No":
+            return msg("promotable.thread_stopped", "a replication thread is stopped; run START SLAVE on that server")
+        if not self.is_receiving:
+            return msg("promotable.not_connected", "it is not connected to the primary; see SHOW SLAVE STATUS")
+        return ""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Client:
+    """Queries with the client program and the replication user of the agent. They raise ``TemporaryError``."""
+
+    parameters: Mapping[str, str]
+    """The agent's parameters, with their defaults and secrets."""
+
+    async def read_status(self) -> ReplicaStatus:
+        return await self._query_locally(_STATUS)
+
+    async def kill_replication(self) -> None:
+        """End the replication threads. ``STOP SLAVE``, which the agents run, waits for one that a lock holds up."""
+        for thread in re.findall(r"\d+", (await self._query_locally(_THREADS))["Threads"]):
+            with suppress(TemporaryError):  # A worker ends together with the SQL thread.
+                await self._query_locally(f"KILL {thread}")
+
+    async def _query_locally(self, statements: str) -> ReplicaStatus:
+        options = [f"--socket={self.parameters.get('socket', '')}"]
+        if self.parameters.get("replication_require_ssl", "").lower() in ("1", "on", "true", "yes"):
+            options += "--loose-ssl", "--loose-ssl-mode=REQUIRED"
+        return await self._query("localhost", statements, options)
+
+    async def read_position(self, host: str, replica: ReplicaStatus) -> str:
+        """Return the position that another server has applied. Connect to it as the replica does to its primary."""
+        options = ["--protocol=tcp", f"--port={replica['Master_Port']}"]
+        if replica["Master_SSL_Allowed"] == "Yes":
+            options += "--ssl", *(f"--{name}={replica[key]}" for name, key in _TLS_FILES.items() if replica[key])
+        options.append(f"--ssl-verify-server-cert={int(replica['Master_SSL_Verify_Server_Cert'] == 'Yes')}")
+        return (await self._query(host, r"SELECT @@gtid_binlog_pos AS Position\G", options))["Position"]
+
+    async def _query(self, host: str, statements: str, options: list[str]) -> ReplicaStatus:
+        program, user = self.parameters.get("client_binary", "mysql"), self.parameters.get("replication_user", "root")
+        # A password in an option file would take precedence over the one in the environment.
+        argv = [program, "--no-defaults", f"--host={host}", f"--user={user}", *options, "-e", statements]
+        environment = {"PATH": SYSTEM_PATH, "MYSQL_PWD": self.parameters.get("replication_passwd", "")}
+        try:
+            with anyio.fail_after(QUERY_TIMEOUT_SECONDS):
+                result = await anyio.run_process(argv, stdin=subprocess.DEVNULL, env=environment, check=False)
+        except TimeoutError:
+            cause: str = msg(
+                "application.script_timeout", "timed out after {seconds:g} s", seconds=QUERY_TIMEOUT_SECONDS
+            )
+        except OSError as error:
+            cause = f"{program}: {error.strerror}"
+        else:
+            columns = dict(re.findall(r"^ *(\w+): (.*)$", result.stdout.decode(errors="replace"), re.MULTILINE))
+            if result.returncode == 0:
+                return ReplicaStatus(columns)
+            cause = program_output(result.stderr.decode(errors="replace").strip().rpartition("\n")[2][:200])
+        raise TemporaryError(
+            msg(
+                "promotable.query_failed",
+                "cannot read the replication state of {host}: {cause}",
+                host=host,
+                cause=cause,
+            )
+        )
