@@ -24,7 +24,7 @@ from hasys.monitors.base import CheckContext, CheckResult
 from hasys.monitors.check_factory import CheckFactory, with_defaults
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.monitors.task import run_check
-from hasys.resources.application.cgroup import AGENT_DIR, Cgroup, node_cgroup_path
+from hasys.resources.application.cgroup import AGENT_DIR, KEPT_DIR, Cgroup, node_cgroup_path
 from hasys.resources.virtual_ip.addresses import AssignedAddress
 from hasys.resources.virtual_ip.network_interfaces import list_interfaces
 from hasys.util.role_lock import RoleLock
@@ -86,6 +86,7 @@ async def _run_once(
     spec, group, name = with_defaults(monitor.spec), monitor.metadata.group, monitor.metadata.name
     try:
         cgroup = Cgroup(node_cgroup_path(config.instance) / AGENT_DIR / f"try.{os.getpid()}")
+        kept = Cgroup(node_cgroup_path(config.instance) / KEPT_DIR) if spec.tracking else None
         environment = {"HASYS_NODE": config.name, "HASYS_GROUP": farm_of(group), "HASYS_MONITOR": name}
         snapshot = InterfaceSnapshot()
         if any(spec.HasField(kind) for kind in INTERFACE_CHECKS):  # type: ignore[arg-type]
@@ -93,7 +94,7 @@ async def _run_once(
         context = CheckContext(
             group,
             name,
-            MonitorCommandRunner(cgroup),
+            MonitorCommandRunner(cgroup, move_to=kept),
             _build_agent_state(objects, snapshot, config),
             config.name,
             environment,

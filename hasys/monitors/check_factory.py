@@ -121,4 +121,4 @@ def evaluation_policy(spec: mpb.MonitorSpec) -> EvaluationPolicy:
 
 def check_schedule(spec: mpb.MonitorSpec) -> CheckSchedule:
     """Return the interval and timeout of a spec whose defaults have been filled in."""
-    return CheckSchedule(seconds(spec.interval), seconds(spec.timeout))
+    return CheckSchedule(seconds(spec.interval), seconds(spec.timeout), starts_at_once=spec.tracking)

@@ -40,6 +40,8 @@ class CheckSchedule:
 
     interval: float
     timeout: float
+    starts_at_once: bool = False
+    """Whether the first check runs before the next multiple of the interval."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,8 +99,10 @@ class MonitorTask:
         evaluator = CheckResultEvaluator(self._policy, anyio.current_time())
         self._report_verdict(evaluator.verdict)
         await anyio.sleep(evaluator.remaining_start_delay(anyio.current_time()))
+        is_due = self._schedule.starts_at_once
         while True:
-            await anyio.sleep(self._seconds_until_next_check(anyio.current_time()))
+            await anyio.sleep(0 if is_due else self._seconds_until_next_check(anyio.current_time()))
+            is_due = False
             result = await self._check_once()
             if result.error and self._callbacks.is_starting():
                 continue

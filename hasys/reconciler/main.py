@@ -131,7 +131,7 @@ async def _main(config: NodeConfig) -> None:
     async with Client(from_node_config(config), lasting=True) as client, anyio.create_task_group() as tasks:
         store = StoreClient(client, config.name)
         agent = Agent(config, store, base_cgroup, agent_cgroup, tasks)
-        tasks.start_soon(_stop_on_signal, tasks, stop_requested)
+        tasks.start_soon(_stop_on_signal, tasks, stop_requested, agent.roles)
         tasks.start_soon(Notifier.from_environment().run_watchdog_pings, anyio.sleep)  # The common start can be slow.
         await agent.run_boot_hook()
         await agent.start()
@@ -183,7 +183,7 @@ class Agent:
             self.guard.request_permit,
             _make_process_lister(config),
             self._non_virtual_addresses,
-            lambda: {**self._roles.problems, **self.readiness.problems},
+            lambda: {**self.roles.problems, **self.readiness.problems},
             self.addresses.wait_for_unmanaged_change,
             self._add_metrics,
         )
@@ -364,7 +364,7 @@ class Agent:
             self.reporter.record_event,
             lambda: tasks.start_soon(self.monitors.send_metrics),
         )
-        self._roles: RoleFollower = RoleFollower(role_dependencies, tasks)
+        self.roles: RoleFollower = RoleFollower(role_dependencies, tasks)
         self._context = NodeContext(
             node=config.name,
             cache=self.cache,
@@ -409,7 +409,7 @@ class Agent:
                 get_netbios_address=partial(find_netbios_address, self.cache, config.name),
                 get_pooler_environment=partial(build_pooler_environment, self.cache, config.name, databases),
                 get_instance=self._instances.get_or_create_instance,
-                get_role_scripts=self._roles.get_scripts,
+                get_role_scripts=self.roles.get_scripts,
                 bgp=self.networks.bgp,
                 migration_tunnels=TunnelService(config, self.cache, self._groups, tasks, directories.accept_migrations),
             ).create,
@@ -559,7 +559,7 @@ class Agent:
             group = self._groups[name] = GroupReconciler(name, self._context)
         delay = await group.reconcile()
         self.monitors.reconcile(name, group.serving_epoch, group.monitor_suspension)
-        self._roles.reconcile(name, is_stopped=group.is_stopped)
+        self.roles.reconcile(name, is_stopped=group.is_stopped)
         if group.serving_epoch and self.guard.is_connected and self.policy.mode.policy in TIEBREAKER_POLICIES:
             await self._standalone_flag.reconcile(name, self.guard.session)
         self._adoptions.on_group_changed(name)
@@ -616,11 +616,12 @@ class Agent:
         return {child.path.name for child in Cgroup(self._base_cgroup.path / GROUPS_DIR).children()}
 
 
-async def _stop_on_signal(tasks: TaskGroup, stop_requested: anyio.Event) -> None:
+async def _stop_on_signal(tasks: TaskGroup, stop_requested: anyio.Event, roles: RoleFollower) -> None:
     with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async for number in signals:
             log.info("%s: stopping; resources keep running and the next agent adopts them", number.name)
             stop_requested.set()
+            await roles.demote_before_exit()
             tasks.cancel_scope.cancel()
             return
 

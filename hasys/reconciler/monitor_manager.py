@@ -85,6 +85,8 @@ class _RunningMonitor:
     scope: anyio.CancelScope
     since: float
     task: MonitorTask | None = None
+    is_undecided: bool = False
+    """Whether this is a tracking monitor without a first result, until which the group must not fail back here."""
 
 
 class MonitorManager:
@@ -183,7 +185,12 @@ class MonitorManager:
         metrics.own.extend(self._deps.own_processes())
         metrics.addresses.update(self._deps.addresses())
         self._deps.add_metrics(metrics)
-        set_prose(metrics, unable=self._deps.standby_problems())
+        undecided = {
+            group: msg("agent.monitor_undecided", "monitor {monitor} has no result yet", monitor=name)
+            for (group, name), running in self._running.items()
+            if running.is_undecided
+        }
+        set_prose(metrics, unable={**undecided, **self._deps.standby_problems()})
         metrics.seen = version = self._node_resource_version()
         try:
             with anyio.fail_after(timeout):
@@ -215,6 +222,9 @@ class MonitorManager:
         running = _RunningMonitor(key, anyio.CancelScope(), anyio.current_time())
         self._running[monitor.metadata.group, monitor.metadata.name] = running
         self._tasks.start_soon(self._run_monitor, monitor, running)
+        if monitor.spec.tracking and monitor.spec.action != mpb.MonitorSpec.Alert:
+            running.is_undecided = True
+            self._tasks.start_soon(self.send_metrics)
 
     async def _run_monitor(self, monitor: pb.Monitor, running: _RunningMonitor) -> None:
         group, name, epoch = monitor.metadata.group, monitor.metadata.name, running.key[2]
@@ -252,6 +262,10 @@ class MonitorManager:
             self._deps.reporter.queue_status_if_changed(
                 ref, self._to_result(running.task.verdict, running.key), self._stored_result(ref)
             )
+            if running.is_undecided and running.task.verdict.state is not MonitorState.WAITING:
+                running.is_undecided = False
+                if running.task.verdict.state is MonitorState.OK:  # A failure must reach the leader first.
+                    self._tasks.start_soon(self.send_metrics)
 
     def _on_first_success(self, ref: Ref, monitor: pb.Monitor, running: _RunningMonitor) -> None:
         """Record the first response of the service after a start, but not after a mere restart of the agent."""

@@ -33,6 +33,7 @@ from hasys.v1 import objects_pb2 as pb
 POLL_SECONDS = 0.5
 """The interval at which the links and the monitors are consulted. The loss of a group is noticed at once."""
 BOOT_TIMEOUT_SECONDS = 90.0
+EXIT_TIMEOUT_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +70,8 @@ class RoleFollower:
         self._deps, self._tasks = deps, tasks
         self._followed: dict[str, dict[str, _Followed]] = {}
         """The Commands, by group and UID."""
-        self._boot_lock, self._has_booted = anyio.Lock(), False
+        self._boot_deadline = anyio.current_time() + BOOT_TIMEOUT_SECONDS
+        self._booted: set[str] = set()
 
     def reconcile(self, group: str, *, is_stopped: bool = False) -> None:
         """Follow the group's Commands. ``is_stopped`` says that it is assigned here, but has been stopped."""
@@ -95,7 +97,7 @@ class RoleFollower:
             instance = ResourceInstance(deps.node, ref.group, ref.name, 0)
             paths = ServicePaths(instance, deps.cgroup, deps.cgroup, deps.records, deps.outputs)
             on_error = partial(deps.record_event, "RoleCommandFailed", ref, 0)
-            scripts = RoleScripts(command, paths, self._tasks, self._wait_for_boot, on_error)
+            scripts = RoleScripts(command, paths, self._tasks, partial(self._wait_for_boot, ref.group), on_error)
             commands[uid] = _Followed(scripts, ref, uid)
             self._tasks.start_soon(self._follow, commands[uid])
         commands[uid].scripts.spec = command.spec
@@ -109,6 +111,15 @@ class RoleFollower:
             for group, commands in self._followed.items()
         }
         return {group: join_texts("; ", problems) for group, problems in found.items() if problems}
+
+    async def demote_before_exit(self) -> None:
+        """Start the scripts for the groups that this node has lost, because no other agent may follow."""
+        with anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
+            async with anyio.create_task_group() as tasks:
+                for followed in (each for commands in self._followed.values() for each in commands.values()):
+                    if followed.scripts.role is Role.ACTIVE and self._select_role(followed) is not None:
+                        followed.scripts.interrupt()
+                        tasks.start_soon(followed.scripts.follow, partial(self._select_role, followed))
 
     def _find_commands(self, group: str) -> dict[str, pb.CommandStep]:
         stored = self._deps.cache.groups.get(group)
@@ -170,14 +181,20 @@ class RoleFollower:
         lost = [link is None or not (link.up and link.carrier) for link in links]
         return any(lost) and (all(lost) or stored.spec.network.lost != pb.GroupNetwork.All)
 
-    async def _wait_for_boot(self) -> None:
+    async def _wait_for_boot(self, group: str) -> None:
         """Wait until systemd has started the services that the scripts may want to reconfigure."""
-        systemctl = self._deps.systemctl
-        async with self._boot_lock:
-            with anyio.move_on_after(BOOT_TIMEOUT_SECONDS):
-                while not (self._has_booted or systemctl.availability_error()):
-                    with suppress(TemporaryError):
-                        if (await systemctl.call("is-system-running"))[1] not in ("initializing", "starting"):
-                            break
-                    await anyio.sleep(POLL_SECONDS)
-            self._has_booted = True
+        stored = self._deps.cache.groups.get(group)
+        unit = stored.status.adoption.settings.get("unit", "") if stored is not None else ""
+        with anyio.CancelScope(deadline=self._boot_deadline):
+            while unit not in self._booted and not self._deps.systemctl.availability_error():
+                with suppress(TemporaryError):
+                    if not await self._is_booting(unit):
+                        break
+                await anyio.sleep(POLL_SECONDS)
+        self._booted.add(unit)
+
+    async def _is_booting(self, unit: str) -> bool:
+        """Return whether the boot has yet to reach the adopted product's blocked unit, or without one its end."""
+        if unit:
+            return (await self._deps.systemctl.show(unit))[0].has_job
+        return (await self._deps.systemctl.call("is-system-running"))[1] in ("initializing", "starting")

@@ -7,6 +7,7 @@ start are therefore never killed. The role is recorded until the next boot, so t
 from __future__ import annotations
 
 import math
+import os
 import signal
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -103,6 +104,12 @@ class RoleScripts:
             self._record, self._ready_at = _Record(role), 0.0
             self._save()
 
+    def interrupt(self) -> None:
+        """End a script that is still running, with its process group. Daemons have left that group."""
+        if self._child is not None and not self._child.has_exited():
+            with suppress(ProcessLookupError):
+                os.killpg(self._child.pid, signal.SIGTERM)
+
     async def follow(self, get_role: Callable[[], Role | None]) -> None:
         """Run the script of the role that ``get_role`` returns, unless that has been done or the role is None."""
         async with self._lock:
@@ -132,8 +139,7 @@ class RoleScripts:
         fault = self.spec.fault if self.spec.HasField("fault") else self.spec.standby
         script = {Role.ACTIVE: self.spec.run, Role.STANDBY: self.spec.standby, Role.FAULT: fault}[role]
         timeout = duration_field_seconds(script, "timeout")
-        if self._child is not None:
-            self._child.signal(signal.SIGTERM)  # A script that has timed out must not restore its role later.
+        self.interrupt()  # A script that has timed out must not restore its role later.
         if role is Role.FAULT:
             self._ready_at = math.inf
         self._record = record = _Record(role, self._record.error)

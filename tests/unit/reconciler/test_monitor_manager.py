@@ -247,3 +247,16 @@ async def test_node_object_version_is_acknowledged_immediately_and_once(tmp_path
                 await anyio.sleep(0.01)
         versions = [r.metrics.seen for r in harness.agent.store.reports if r.metrics is not None]
         assert versions == [harness.agent.version - 1, harness.agent.version]
+
+
+async def test_node_is_not_offered_the_group_until_a_tracking_monitor_has_a_result(tmp_path: Path) -> None:
+    async with running_monitors(tmp_path) as harness:
+        tracked = monitor(on=mpb.MonitorSpec.All, action=mpb.MonitorSpec.Failover, tracking=True)
+        tracked.spec.failures = 5
+        harness.agent.put(tracked)
+        await harness.reconcile(serving_epoch=0)
+        assert harness.manager.has_failed_monitor("web") is None
+        harness.agent.addresses.assigned.add(AssignedAddress("eth0", "10.0.0.9", 24))
+        await harness.reconcile(serving_epoch=0)
+        assert harness.manager.has_failed_monitor("web") is False
+        assert [list(r.metrics.unable) for r in harness.agent.store.reports if r.metrics is not None] == [["web"], []]

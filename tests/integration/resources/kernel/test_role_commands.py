@@ -187,7 +187,7 @@ async def test_scripts_keep_their_order_across_a_restart_of_the_agent(node: Node
 
 
 async def test_slow_script_survives_its_timeout_until_the_role_changes(node: Node) -> None:
-    node.set_script("run", "exec sleep 600")
+    node.set_script("run", "sleep 600; true")
     node.command.spec.run.timeout.FromMilliseconds(100)
     node.command.spec.on_start_failure = pb.Continue
     async with node.agent() as follower:
@@ -198,6 +198,17 @@ async def test_slow_script_survives_its_timeout_until_the_role_changes(node: Nod
         assert node.kept.is_alive()
         node.released = node.epoch
         await until(lambda: not node.kept.is_alive())
+
+
+async def test_exiting_agent_demotes_a_node_whose_script_still_runs(node: Node) -> None:
+    node.set_script("run", "echo run >>said; sleep 600; true")
+    async with node.agent() as follower, anyio.create_task_group() as tasks:
+        tasks.start_soon(node.start_group, follower)
+        await until(lambda: "run" in node.read_log())
+        node.released = node.epoch
+        await follower.demote_before_exit()
+    await until(lambda: not node.kept.is_alive())
+    assert node.read_log().split() == ["standby", "run", "standby"]
 
 
 def tracking_check(node: Node, script: str) -> ScriptCheck:
