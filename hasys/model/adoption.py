@@ -13,6 +13,8 @@ from enum import StrEnum
 from hasys.model.coded_messages import msg
 
 PRODUCT_NAMES = ("keepalived", "pacemaker", "patroni")
+NODES_COMPARED_SETTING = "nodesCompared"
+"""The setting that marks an adoption from keepalived for which the scripts of all nodes were compared."""
 
 
 class AdoptionPhase(StrEnum):

@@ -5,7 +5,10 @@ from __future__ import annotations
 import argparse
 import ipaddress
 import os
+import pwd
+import shutil
 import socket
+import stat
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -18,13 +21,14 @@ from hasys.importing.keepalived.addresses import ADDRESS_BLOCKS
 from hasys.importing.keepalived.groups import FailoverUnit, find_failover_units
 from hasys.importing.keepalived.includes import IncludeReader
 from hasys.importing.keepalived.parser import ConfigEntry, parse
+from hasys.importing.keepalived.result import KeepalivedImport
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.stop_script_detection import read_script_file
-from hasys.importing.result import ImportResult
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
+DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 DEFAULT_UNIT = "keepalived.service"
 DEFAULT_CONFIG = "/etc/keepalived/keepalived.conf"
 HANDOVER_SUFFIX = ".hasys-handover"
@@ -66,14 +70,45 @@ class Installation:
         # The importer would evaluate the conditions with the node's name, which may not be keepalived's.
         return "\n".join(line.text for line in (*preprocessed.effective, *(line for line, _ in preprocessed.skipped)))
 
-    def translate(self, nodes: Sequence[str]) -> ImportResult:
+    def translate(self, nodes: Sequence[str]) -> KeepalivedImport:
         """Translate the configuration into objects."""
-        return keepalived.translate(self.read_text(), nodes, read_script_file, path=Path(self.config))
+        return keepalived.translate(
+            self.read_text(), nodes, read_script_file, path=Path(self.config), default_user=_default_script_user()
+        )
 
     def read_entries(self) -> tuple[ConfigEntry, ...]:
         """Return the top-level settings."""
         includes = IncludeReader(Path(self.config))
         return parse(preprocessor.preprocess(self.read_text(), self.config_id, includes).effective)[0]
+
+
+def _default_script_user() -> str:
+    try:
+        return pwd.getpwnam("keepalived_script").pw_name
+    except KeyError:
+        return "root"
+
+
+def find_unusable_program(result: KeepalivedImport, *, must_be_secure: bool) -> str:
+    """Return a script that keepalived does not run on this node, or "".
+
+    ``must_be_secure`` stands for ``enable_script_security``, with which root runs nothing that others can replace.
+    """
+    fields = ("script", "run", "standby", "fault")
+    for script in (obj["spec"][name] for obj in result.objects for name in fields if name in obj["spec"]):
+        program: str = script["command"][0]
+        path = shutil.which(program, path=DEFAULT_PATH)
+        if path is None or (must_be_secure and script.get("user") == "root" and _is_replaceable(Path(path).resolve())):
+            return program
+    return ""
+
+
+def _is_replaceable(path: Path) -> bool:
+    for info in (each.stat() for each in (path, *path.parents)):
+        writers = stat.S_IWOTH | (stat.S_IWGRP if info.st_gid else 0)
+        if info.st_uid or (info.st_mode & writers and not info.st_mode & stat.S_ISVTX):
+            return True
+    return False
 
 
 def find_running_installation(unit: str, config: str = "") -> Installation | None:

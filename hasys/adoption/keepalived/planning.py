@@ -9,18 +9,22 @@ from dataclasses import asdict, dataclass, field
 from typing import Any
 
 from hasys.adoption import units
+from hasys.adoption.keepalived import behavior
+from hasys.adoption.keepalived.behavior import Behavior
 from hasys.adoption.keepalived.installation import (
     DEFAULT_UNIT,
     Installation,
     addresses_of,
     failover_units,
     find_running_installation,
+    find_unusable_program,
     local_addresses,
 )
 from hasys.adoption.product import AdoptionPlan, Inspection
 from hasys.importing.keepalived.parser import ConfigEntry
-from hasys.importing.result import ImportResult
+from hasys.importing.keepalived.result import KeepalivedImport
 from hasys.model.addresses import strip_prefix_length
+from hasys.model.adoption import NODES_COMPARED_SETTING
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.failure_reason_extraction import best_error_line
@@ -29,7 +33,7 @@ _DEFAULT_PRIORITY = 100
 _UNSUPPORTED_SETTINGS = frozenset(
     {
         *("use_vmac", "use_vmac_addr", "use_ipvlan", "no_accept", "net_namespace", "virtual_server"),
-        *("static_ipaddress", "static_routes", "static_rules"),
+        *("static_ipaddress", "static_routes", "static_rules", "startup_script"),
     }
 )
 """The settings whose effect hasys cannot take over as it is."""
@@ -56,6 +60,11 @@ class NodeState:
     unsupported: list[str] = field(default_factory=list)
     peer_count: int = 0
     """The largest number of other machines in a ``unicast_peer`` block."""
+    behaviors: dict[str, Behavior] = field(default_factory=dict)
+    """The behavior of each of ``groups`` that has an address."""
+    blocked_line: int = 0
+    """The first line that hasys cannot imitate, if any."""
+    unusable_program: str = ""
 
 
 def describe_node(config: str, unit: str) -> str:
@@ -68,9 +77,11 @@ def describe_node(config: str, unit: str) -> str:
 def read_node_state(installation: Installation, present: set[str]) -> NodeState:
     """Read the configuration of a node that has the ``present`` addresses."""
     entries = installation.read_entries()
-    objects = installation.translate(["local"]).objects
+    result = installation.translate([f"local={_DEFAULT_PRIORITY}"])
+    objects = result.objects
+    owners = {_address_of(obj): obj["metadata"]["group"] for obj in objects if obj["kind"] == "VirtualIP"}
     interfaces = {_address_of(obj): obj["spec"]["interface"] for obj in objects if obj["kind"] == "VirtualIP"}
-    groups = {}
+    groups, behaviors = {}, {}
     for unit in failover_units(entries):
         addresses = sorted(set(addresses_of(unit.instances)) & interfaces.keys())
         priorities = [e.words[1] for e in unit.instances[0].children if e.name == "priority" and len(e.words) > 1]
@@ -78,12 +89,22 @@ def read_node_state(installation: Installation, present: set[str]) -> NodeState:
         groups[_digest(addresses)] = GroupState(
             priority, [interfaces[address] for address in addresses], len(present.intersection(addresses))
         )
+        if addresses:
+            behaviors[_digest(addresses)] = behavior.read_behavior(result, owners[addresses[0]])
     words = {word for entry in _walk(entries) for word in (entry.name, *_address_options(entry))}
     unsupported = words & _UNSUPPORTED_SETTINGS
     if "accept" not in words:  # Strict mode then filters the addresses.
         unsupported |= words & {"vrrp_strict"}
     peers = [{peer.name for peer in entry.children} for entry in _walk(entries) if entry.name == "unicast_peer"]
-    return NodeState(installation, groups, sorted(unsupported), max((len(p - present) for p in peers), default=0))
+    return NodeState(
+        installation,
+        groups,
+        sorted(unsupported),
+        max((len(p - present) for p in peers), default=0),
+        behaviors,
+        min(result.blockers, default=0),
+        find_unusable_program(result, must_be_secure="enable_script_security" in words),
+    )
 
 
 def _walk(entries: Sequence[ConfigEntry]) -> Iterator[ConfigEntry]:
@@ -139,14 +160,34 @@ def _fetch_node_state(inspection: Inspection, member: str) -> NodeState | None:
         raise Refused(concat(member, ": ", best_error_line(output))) from None
     if raw is None:
         return None
+    if "behaviors" not in raw:
+        raise Refused(
+            msg(
+                "adopt_keepalived.old_member",
+                "{node} runs a version of hasys that cannot report keepalived's scripts; upgrade it first",
+                node=member,
+            )
+        )
+    behaviors = {digest: Behavior(*values) for digest, values in raw["behaviors"].items()}
     groups = {digest: GroupState(**group) for digest, group in raw["groups"].items()}
-    return NodeState(Installation(**raw["installation"]), groups, raw["unsupported"], raw["peer_count"])
+    return NodeState(
+        Installation(**raw["installation"]),
+        groups,
+        raw["unsupported"],
+        raw["peer_count"],
+        behaviors,
+        raw["blocked_line"],
+        raw["unusable_program"],
+    )
 
 
-def combine_states(result: ImportResult, states: Mapping[str, NodeState], local_node: str, unit: str) -> AdoptionPlan:
+def combine_states(
+    result: KeepalivedImport, states: Mapping[str, NodeState], local_node: str, unit: str
+) -> AdoptionPlan:
     """Return the plan for the imported objects, given the state of each node that runs keepalived."""
-    plan = AdoptionPlan(result, nodes=sorted(states), settings={"unit": unit})
-    result.discard_notes("keepalived.disable_first")
+    plan = AdoptionPlan(result, nodes=sorted(states), settings={"unit": unit, NODES_COMPARED_SETTING: "true"})
+    result.discard_notes("keepalived.disable_first", "keepalived.compare_nodes")
+    plan.obstacles += result.describe_blockers()
     for node, state in states.items():
         plan.settings |= {f"config.{node}": state.installation.config, f"id.{node}": state.installation.config_id}
         plan.obstacles += _find_node_obstacles(node, state, states[local_node], len(states))
@@ -154,8 +195,21 @@ def combine_states(result: ImportResult, states: Mapping[str, NodeState], local_
         name = group["metadata"]["name"]
         virtual_ips = [obj for obj in result.objects if obj["kind"] == "VirtualIP" and obj["metadata"]["group"] == name]
         _complete_group(plan, group, sorted(virtual_ips, key=_address_of), states)
+        if name in plan.holders:
+            digest = _digest([_address_of(obj) for obj in virtual_ips])
+            behaviors = {node: state.behaviors[digest] for node, state in states.items() if digest in state.groups}
+            behavior.compare(plan, name, behaviors, local_node)
+            behavior.apply_preemption(result, group, behaviors)
     if not result.objects:
         plan.obstacles.append(msg("adopt_keepalived.no_instance", "the configuration has no vrrp_instance"))
+    if any(obj["kind"] == "Command" or "script" in obj["spec"] for obj in result.objects):
+        plan.changes.append(
+            msg(
+                "adopt_keepalived.accept_scripts",
+                "each node runs its own copy of a script; if the copies differ on purpose, accept that afterwards with "
+                "'hasys diff GROUP --accept KEY'",
+            )
+        )
     plan.changes.append(
         msg(
             "adopt_keepalived.other_servers",
@@ -172,6 +226,21 @@ def _find_node_obstacles(node: str, state: NodeState, local: NodeState, node_cou
             "{node} uses {names}, which cannot be taken over in place; use 'hasys import' in a maintenance window",
             node=node,
             names=", ".join(state.unsupported),
+        )
+    if state.blocked_line and state is not local:
+        yield msg(
+            "adopt_keepalived.blocked_line",
+            "line {line} of the configuration on {node} would not work under hasys; run this command there for details",
+            line=state.blocked_line,
+            node=node,
+        )
+    if state.unusable_program:
+        yield msg(
+            "adopt_keepalived.unusable_program",
+            "keepalived on {node} does not run {path}, which is missing, not executable or not secure; repair it or "
+            "remove its line, and reload keepalived",
+            node=node,
+            path=state.unusable_program,
         )
     if state.groups.keys() - local.groups.keys():
         yield msg(

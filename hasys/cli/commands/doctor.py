@@ -31,6 +31,7 @@ from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.fence_devices import check_fence_devices
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
+from hasys.node.doctor.keepalived import check_keepalived_adoptions
 from hasys.node.doctor.network_managers import check_network_managers
 from hasys.node.doctor.ocf import check_ocf_resources
 from hasys.node.doctor.policy_change import check_policy_change
@@ -203,6 +204,7 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield from check_bgp(config)
         yield from check_fence_devices(config)
         yield from check_ocf_resources(config)
+        yield from check_keepalived_adoptions(config)
         yield from check_saved_virtual_ips(config)
         yield from check_batch_space(config)
         yield from _check_quarantine(config)

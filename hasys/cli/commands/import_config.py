@@ -108,6 +108,8 @@ def keepalived_(file: str, nodes: Sequence[str]) -> None:
                 name=name,
             )
         )
+    with _naming_source(name):
+        result.check_equivalent()
     _print_manifest(result, name)
 
 

@@ -9,10 +9,10 @@ from hasys.importing.keepalived import preprocessor, standalone_load_balancer
 from hasys.importing.keepalived.groups import GroupTranslator, find_failover_units
 from hasys.importing.keepalived.includes import IncludeReader
 from hasys.importing.keepalived.parser import parse
+from hasys.importing.keepalived.result import KeepalivedImport, find_essential_settings, find_script_lines
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.stop_script_detection import ScriptReader, null_script_reader
 from hasys.importing.keepalived.virtual_servers import VirtualServerTranslator
-from hasys.importing.result import ImportResult
 from hasys.model.coded_messages import msg
 
 __all__ = ["has_service", "translate"]
@@ -22,14 +22,20 @@ MAX_QUOTED_CHARS = 160
 
 
 def translate(
-    text: str, nodes: Sequence[str], read_script: ScriptReader = null_script_reader, *, path: Path | None = None
-) -> ImportResult:
+    text: str,
+    nodes: Sequence[str],
+    read_script: ScriptReader = null_script_reader,
+    *,
+    path: Path | None = None,
+    default_user: str = "",
+) -> KeepalivedImport:
     """Translate the ``keepalived.conf`` of the first node into manifests.
 
     Every line is either translated or reported as not translated. If ``path``, the location of the file, is given, the
     files that it includes are read from this machine. ``Refused`` is raised only if one of those cannot be read.
+    ``default_user`` runs the scripts if the file names no user.
     """
-    result = ImportResult()
+    result = KeepalivedImport()
     names = [node.partition("=")[0] for node in nodes]
     includes = IncludeReader(path) if path else None
     preprocessed = preprocessor.preprocess(text, names[0], includes)
@@ -40,7 +46,7 @@ def translate(
         for name in names[1:]
         if preprocessed.has_conditions
     }
-    groups = GroupTranslator(result, settings, other_settings, nodes, read_script)
+    groups = GroupTranslator(result, settings, other_settings, nodes, read_script, default_user)
     failover_units = find_failover_units(settings)
     for item in failover_units:
         groups.add_group(item, [unit.instances[0] for unit in failover_units])
@@ -72,6 +78,26 @@ def translate(
         *settings.untranslated(),
         *((line.number, line.text, reason) for line, reason in preprocessed.skipped),
     ]
+    essential = {setting.line for setting in find_essential_settings(entries)}
+    for number, _, reason in untranslated:
+        if number in essential:
+            result.block_untranslated(number, reason)
+    for other in other_settings.values():
+        for number, _ in find_script_lines(entries) ^ find_script_lines(other.entries):
+            result.blockers[number] = msg(
+                "keepalived.host_specific_script",
+                "this line does not apply to every node; move what differs into a script that has the same path on "
+                "every node",
+            )
+    if len(names) > 1 and any(obj["kind"] in ("Command", "Monitor") for obj in result.objects):
+        result.record_behavior_difference(
+            msg(
+                "keepalived.compare_nodes",
+                "EVERY node gets the scripts, arguments, checks and routes of this file; if another node's differ, "
+                "such as in a peer's address, move that into a script. 'hasys adopt keepalived --dry-run' compares "
+                "the nodes",
+            )
+        )
     used_by_others = {number for other in other_settings.values() for number in other.used_lines}
     untranslated += [
         (line.number, line.text, _host_specific_skip_reason(host, names))
@@ -95,7 +121,7 @@ def translate(
     return result
 
 
-def has_service(result: ImportResult) -> bool:
+def has_service(result: KeepalivedImport) -> bool:
     """Return whether the result has an address, or else the commands of a file that has no address to lose."""
     kinds = {item["kind"] for item in result.objects}
     return "VirtualIP" in kinds or ("Command" in kinds and not result.lacks_address)

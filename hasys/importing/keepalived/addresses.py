@@ -17,6 +17,8 @@ _UNSUPPORTED_ROUTE_WORDS = ("or", "nexthop", "track_group")
 """The keywords of keepalived's routes that a single ip-route(8) command cannot express."""
 _IP_COMMAND_TIMEOUT = "5s"
 """The guaranteed failover time includes command timeouts. These commands only call the kernel, so theirs is short."""
+_REMOVALS = {"route": '"$@" proto 18 || "$@" proto 112 || true', "rule": '"$@" || true'}
+"""At boot there is nothing to remove. keepalived's protocol number, 112 in old builds, spares the host's own routes."""
 ADDRESS_BLOCKS = ("virtual_ipaddress", "virtual_ipaddress_excluded")
 
 
@@ -126,8 +128,8 @@ def _unsupported_options(words: Sequence[str]) -> list[str]:
 
 def add_route_or_rule_command(
     result: ImportResult, settings: SettingTracker, entry: ConfigEntry, kind: str, group: str, after: Sequence[str]
-) -> None:
-    """Add a ``Command`` for a line of ``virtual_routes`` or ``virtual_rules``.
+) -> list[str]:
+    """Add a ``Command`` for a line of ``virtual_routes`` or ``virtual_rules``, and return its name, if any.
 
     These lines have the syntax of ip-route(8) and ip-rule(8). ``kind`` is ``route`` or ``rule``.
     """
@@ -142,19 +144,22 @@ def add_route_or_rule_command(
         )
     if error:
         settings.mark_untranslated(entry, error)
-        return
+        return []
     settings.mark_used(entry)
     ip = ["ip", "-6"] if any(_is_ipv6(word) for word in words) else ["ip"]
     spec = {
         "run": {
-            "command": [*ip, kind, "replace" if kind == "route" else "add", *words],
+            "command": [*ip, kind, *(["replace", *words, "proto", "18"] if kind == "route" else ["add", *words])],
             "timeout": _IP_COMMAND_TIMEOUT,
         },
-        "undo": {"command": [*ip, kind, "del", *words], "timeout": _IP_COMMAND_TIMEOUT},
+        "standby": {
+            "command": ["sh", "-c", _REMOVALS[kind], "sh", *ip, kind, "del", *words],
+            "timeout": _IP_COMMAND_TIMEOUT,
+        },
         "onStartFailure": "Continue",
         **({"after": list(after)} if after else {}),
     }
-    result.add_object("Command", kind, spec, group)
+    return [result.add_object("Command", kind, spec, group)]
 
 
 def _is_ipv6(word: str) -> bool:

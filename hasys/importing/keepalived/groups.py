@@ -12,11 +12,12 @@ from hasys.importing.keepalived.addresses import AddressTranslator
 from hasys.importing.keepalived.notify_scripts import NotifyTranslator
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.priorities import PriorityTranslator
+from hasys.importing.keepalived.result import KeepalivedImport
 from hasys.importing.keepalived.setting_tracker import SettingTracker, find_instance_on_peer
 from hasys.importing.keepalived.stop_script_detection import ScriptReader
 from hasys.importing.keepalived.track_rules import TrackTranslator
 from hasys.importing.keepalived.virtual_macs import VirtualMacTranslator
-from hasys.importing.result import ImportResult, to_dns_label
+from hasys.importing.result import to_dns_label
 from hasys.model.coded_messages import msg
 
 _DEFAULT_INTERFACE = "eth0"
@@ -98,11 +99,12 @@ class GroupTranslator:
 
     def __init__(
         self,
-        result: ImportResult,
+        result: KeepalivedImport,
         settings: SettingTracker,
         other_settings: Mapping[str, SettingTracker],
         nodes: Sequence[str],
         read_script: ScriptReader,
+        default_user: str,
     ) -> None:
         """Read the global defaults.
 
@@ -115,8 +117,8 @@ class GroupTranslator:
         self._macs = VirtualMacTranslator(result, settings)
         self._priorities = PriorityTranslator(result, settings, other_settings, nodes)
         defaults = next(iter(settings.top_level_blocks("global_defs")), ConfigEntry(0, (), ""))
-        self.script_user = settings.consume_value(defaults, "script_user")
-        self._notify_scripts = NotifyTranslator(result, settings, self.script_user)
+        self.script_user = settings.consume_value(defaults, "script_user") or default_user
+        self._notify_scripts = NotifyTranslator(result, settings, self.script_user, read_script)
         self.default_interface = settings.consume_value(defaults, "default_interface") or _DEFAULT_INTERFACE
         self._garp_refresh = settings.consume_duration(defaults, "vrrp_garp_master_refresh", minimum=1)
 
@@ -135,21 +137,32 @@ class GroupTranslator:
         group = self._result.add_object("Group", to_dns_label(unit.name, "vrrp"), spec)
         address_names = [name for instance in unit.instances for name in self._add_addresses(instance, group)]
         after = address_names[-_MAX_AFTER_ENTRIES:]
+        routes: list[str] = []
         for instance in unit.instances:
             for kind in ("route", "rule"):
                 for block in (entry for entry in instance.children if entry.name == f"virtual_{kind}s"):
                     for entry in block.children:
-                        addresses.add_route_or_rule_command(self._result, self._settings, entry, kind, group, after)
+                        routes += addresses.add_route_or_rule_command(
+                            self._result, self._settings, entry, kind, group, after
+                        )
+        after = [*after, *routes][-_MAX_AFTER_ENTRIES:]
         priority = nodes[0]["priority"]
         notify_names: list[str] = []
-        track_rules = TrackTranslator(self._result, self._settings, group, self.script_user, self._read_script)
+        ignores_weights = (
+            unit.sync_group is not None
+            and not self._settings.consume_last(unit.sync_group, "sync_group_tracking_weight", "global_tracking")
+            and len(unit.instances) > 1
+        )
+        track_rules = TrackTranslator(
+            self._result, self._settings, group, self.script_user, self._read_script, ignores_weights=ignores_weights
+        )
         own_interfaces = frozenset(name for instance in unit.instances for name in self._address_interfaces(instance))
         for instance in unit.instances:
             notify_names += self._notify_scripts.add_notify_commands(instance, group, after, priority)
             track_rules.add_monitors(instance, own_interfaces)
         if unit.sync_group is not None:
             self._notify_scripts.add_notify_commands(
-                unit.sync_group, group, (notify_names or after)[-_MAX_AFTER_ENTRIES:], priority
+                unit.sync_group, group, (notify_names or after)[-_MAX_AFTER_ENTRIES:], priority=0
             )
             track_rules.add_monitors(unit.sync_group, own_interfaces)
         for instance in unit.instances if not any(untracked) else ():

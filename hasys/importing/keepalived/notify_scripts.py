@@ -1,23 +1,25 @@
-"""Translate notify scripts. The master script runs after the group has started, and the backup script is its undo."""
+"""Translate notify scripts into Commands that have a script for each of the states MASTER, BACKUP and FAULT."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from hasys.importing.keepalived import script_setting_parser
 from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.result import KeepalivedImport
 from hasys.importing.keepalived.script_setting_parser import Script
 from hasys.importing.keepalived.setting_tracker import SettingTracker
-from hasys.importing.result import ImportResult
+from hasys.importing.keepalived.stop_script_detection import ScriptReader, inspect_command
 from hasys.model.coded_messages import msg
 
-NOOP_COMMAND = {"command": ["true"]}
+_STATES = {"run": "MASTER", "standby": "BACKUP", "fault": "FAULT"}
 
 
 class NotifyTranslator:
     """Translates the notify scripts of a file into ``Command`` resources."""
 
-    def __init__(self, result: ImportResult, settings: SettingTracker, user: str) -> None:
+    def __init__(self, result: KeepalivedImport, settings: SettingTracker, user: str, read_file: ScriptReader) -> None:
+        self._read_file = read_file
         self._result, self._settings, self._user = result, settings, user
 
     def add_notify_commands(self, owner: ConfigEntry, group: str, after: Sequence[str], priority: int) -> list[str]:
@@ -25,21 +27,32 @@ class NotifyTranslator:
         names.
         """
         names = []
-        on_master, on_backup = self._read_script(owner, "notify_master"), self._read_script(owner, "notify_backup")
-        if on_master or on_backup:
-            run = on_master.to_spec() if on_master else dict(NOOP_COMMAND)
-            names.append(self._add_command(group, run, on_backup.to_spec() if on_backup else None, after))
-        on_any_state = self._read_script(owner, "notify")
-        if on_any_state:
+        scripts = {field: self._read_script(owner, f"notify_{state.lower()}") for field, state in _STATES.items()}
+        if any(scripts.values()):
+            specs = {field: script.to_spec() if script else {"command": ["true"]} for field, script in scripts.items()}
+            names.append(self._add_command(group, specs, after))
+        if script := self._read_script(owner, "notify"):
             kind = "GROUP" if owner.name == "vrrp_sync_group" else "INSTANCE"
-            run, undo = (
-                on_any_state.to_spec(kind, owner.words[1], state, str(priority)) for state in ("MASTER", "BACKUP")
+            specs = {
+                field: script.to_spec(kind, owner.words[1], state, str(priority)) for field, state in _STATES.items()
+            }
+            names.append(self._add_command(group, specs, [*after, *names][-64:]))
+            if kind == "INSTANCE":
+                text = msg(
+                    "keepalived.fixed_priority", "a 'notify' script gets the same priority argument on every node"
+                )
+                self._result.record_behavior_difference(text, owner.line)
+        if names:
+            text = msg(
+                "keepalived.no_master",
+                "while the group is stopped or has no quorum, every node is BACKUP; scripts that make each node a "
+                "replica of the other must allow for that",
             )
-            names.append(self._add_command(group, run, undo, [*after, *names][-64:]))
+            self._result.record_behavior_difference(text, owner.line)
         return names
 
-    def _add_command(self, group: str, run: object, undo: object, after: Sequence[str]) -> str:
-        spec = {"run": run, **({"undo": undo} if undo else {}), "onStartFailure": "Continue"}
+    def _add_command(self, group: str, scripts: Mapping[str, object], after: Sequence[str]) -> str:
+        spec = {**scripts, "onStartFailure": "Continue"}
         return self._result.add_object(
             "Command", "notify", {**spec, **({"after": list(after)} if after else {})}, group
         )
@@ -52,6 +65,8 @@ class NotifyTranslator:
         if script.error:
             self._settings.mark_untranslated(setting, script.error)
             return None
+        if blocker := inspect_command(script.command, self._read_file).blocker:
+            self._result.blockers[setting.line] = blocker
         for note in script.notes:
             self._result.record_behavior_difference(note, setting.line)
         if not script.user:

@@ -114,22 +114,10 @@ class PriorityTranslator:
         quiet, no_preempt = "", False
         for instance in instances:
             delay = self._settings.consume_duration(instance, "preempt_delay", minimum=1)
-            if self._settings.consume_value(instance, "preempt_delay") == "0":
-                delay = "1s"
-            immediate = "1s" if self._settings.consume_last(instance, "preempt") is not None else ""
-            quiet = quiet or delay or immediate
+            self._settings.consume_last(instance, "preempt")
+            quiet = quiet or delay
             no_preempt = self._settings.consume_last(instance, "nopreempt") is not None or no_preempt
-        if not quiet and not no_preempt:
-            self._result.record_behavior_difference(
-                msg(
-                    "keepalived.no_failback",
-                    "keepalived fails back as soon as the preferred node returns; a group stays where it is unless"
-                    " its spec.failover has {example}",
-                    example="failback: {quiet: 10m}",
-                ),
-                instances[0].line,
-            )
-        return "" if no_preempt else quiet
+        return "" if no_preempt else quiet or "1s"  # keepalived preempts by default.
 
 
 def _host_specific_priority(settings: SettingTracker, instance: ConfigEntry, own_priority: int) -> int | None:

@@ -1,4 +1,4 @@
-"""Detect scripts that give up an address by stopping keepalived. After a migration they no longer cause a failover."""
+"""Detect scripts that stop keepalived or look for it. After a migration, the daemon no longer runs."""
 
 from __future__ import annotations
 
@@ -9,11 +9,16 @@ from pathlib import Path
 from typing import TypeAlias
 
 from hasys.importing.result import MAX_INPUT_CHARS
+from hasys.model.coded_messages import msg
 
 ScriptReader: TypeAlias = Callable[[str], str | None]
 """Returns the text of a file on this machine, "" for a compiled program, or None if the file cannot be read."""
 
-_STOP = re.compile(r"\b(stop|kill|pkill|killall|killproc)\b")
+_STOP = re.compile(r"\b(stop|restart|kill|pkill|killall|killproc)\b")
+_PROBE = re.compile(r"\b(pidof|pgrep|ps|is-active|kill|killall|pkill)\b|\bstatus keepalived|keepalived status\b")
+_DAEMON = re.compile(r"\bkeepalived(\.service|\.pid)?(?![\w/.-])")
+"""The name of the daemon, as opposed to that of a script or a log."""
+_MESSAGE = re.compile(r"\s*(?:(?:then|else|do|\S+\))\s+)?(?:(?:echo|printf|logger|log|mail)\b|\w+=[\"'][^$`])")
 _MAX_FILES = 8
 
 
@@ -23,6 +28,24 @@ class ScriptInspectionResult:
 
     stops_keepalived: bool
     unreadable: tuple[str, ...]
+    needs_keepalived: bool
+
+    @property
+    def blocker(self) -> str:
+        """Why the script cannot work without keepalived, or ""."""
+        if self.stops_keepalived:
+            return msg(
+                "keepalived.script_stops_keepalived",
+                "this script stops or restarts keepalived, which would no longer move the address; remove that "
+                "statement, and let a track_script without a weight exit with status 1 instead (add nopreempt if "
+                "the address must not return)",
+            )
+        if self.needs_keepalived:
+            return msg(
+                "keepalived.script_needs_keepalived",
+                "this script looks for the keepalived process, which will not run; remove that test",
+            )
+        return ""
 
 
 def null_script_reader(path: str) -> str | None:
@@ -46,17 +69,19 @@ def inspect_command(command: Sequence[str], read: ScriptReader) -> ScriptInspect
     """Look for a statement that stops keepalived, in the command itself and in its script files."""
     paths = [word for position, word in enumerate(command) if _is_script(word, position)][:_MAX_FILES]
     texts = {path: read(path) for path in paths}
-    stops = any(_stops_keepalived(text) for text in (" ".join(command), *filter(None, texts.values())))
-    return ScriptInspectionResult(stops, tuple(path for path, text in texts.items() if text is None))
+    statements = [
+        s for text in (" ".join(command), *filter(None, texts.values())) for s in _find_daemon_statements(text)
+    ]
+    stops = any(_STOP.search(s) and " -0 " not in s for s in statements)  # Signal 0 only tests for a process.
+    unreadable = tuple(path for path, text in texts.items() if text is None)
+    return ScriptInspectionResult(stops, unreadable, any(map(_PROBE.search, statements)))
 
 
 def _is_script(word: str, position: int) -> bool:
     return word.startswith("/") and (position == 0 or word.endswith((".sh", ".py", ".pl")))
 
 
-def _stops_keepalived(text: str) -> bool:
-    lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
-    statements = (statement for line in lines for statement in re.split(r";|&&|\|\|", line))
-    # A path below /etc/keepalived names a script or a log, not the daemon; signal 0 only tests for a process.
-    about_daemon = (s for s in statements if re.search(r"\bkeepalived\b(?!/)", s) and " -0 " not in s)
-    return any(_STOP.search(statement) for statement in about_daemon)
+def _find_daemon_statements(text: str) -> list[str]:
+    lines = (line.partition(" #")[0] for line in text.splitlines() if not line.lstrip().startswith("#"))
+    statements = (statement for line in lines for statement in re.split(r";|&&|\|\||\| *sudo ", line))
+    return [s for s in statements if _DAEMON.search(s.replace("-v keepalived", "")) and not _MESSAGE.match(s)]

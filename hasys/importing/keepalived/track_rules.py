@@ -10,15 +10,14 @@ from hasys.api.schema import string_formats
 from hasys.importing.keepalived import script_setting_parser, stop_script_detection
 from hasys.importing.keepalived.addresses import interface_name_error
 from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.result import KeepalivedImport
 from hasys.importing.keepalived.setting_tracker import SettingTracker
-from hasys.importing.result import ImportResult, to_dns_label
+from hasys.importing.result import to_dns_label
 from hasys.model.coded_messages import msg
 
 _DEFAULT_TIMEOUT_SECONDS = 2
 """The timeout of a Monitor that sets none."""
 _SpecBuilder: TypeAlias = Callable[[ConfigEntry], dict[str, object]]
-_FAILOVER_ACTION = {"on": "All", "action": "Failover"}
-"""A node on which the monitor fails gives up the group and becomes the last choice for it."""
 
 
 class TrackTranslator:
@@ -26,12 +25,15 @@ class TrackTranslator:
 
     def __init__(
         self,
-        result: ImportResult,
+        result: KeepalivedImport,
         settings: SettingTracker,
         group: str,
         script_user: str,
         read_script: stop_script_detection.ScriptReader,
+        *,
+        ignores_weights: bool,
     ) -> None:
+        self._ignores_weights = ignores_weights
         self._result, self._settings, self._group, self._user = result, settings, group, script_user
         self._read_script = read_script
         self._scripts = settings.blocks_by_name("vrrp_script")
@@ -105,7 +107,7 @@ class TrackTranslator:
             run["user"] = user
         for note in script.notes:
             self._result.record_behavior_difference(note, setting.line)
-        self._warn_if_stops_keepalived(script, setting.line)
+        self._inspect_script(script, setting.line)
         timeout = self._settings.consume_duration(definition, "timeout", minimum=0.1)
         interval = self._settings.consume_duration(definition, "interval", minimum=0.2) or "1s"
         if not timeout and float(interval[:-1]) > _DEFAULT_TIMEOUT_SECONDS:
@@ -117,17 +119,10 @@ class TrackTranslator:
             "failures": self._read_number(definition, "fall", 1),
         }
 
-    def _warn_if_stops_keepalived(self, script: script_setting_parser.Script, line: int) -> None:
+    def _inspect_script(self, script: script_setting_parser.Script, line: int) -> None:
         inspection = stop_script_detection.inspect_command(script.command, self._read_script)
-        if inspection.stops_keepalived:
-            self._result.record_behavior_difference(
-                msg(
-                    "keepalived.check_stops_keepalived",
-                    "this check stops keepalived, which no longer moves the address, so NOTHING WILL FAIL "
-                    "OVER; make it exit with status 1 instead",
-                ),
-                line,
-            )
+        if inspection.blocker:
+            self._result.blockers[line] = inspection.blocker
             return
         for path in inspection.unreadable:
             self._result.record_behavior_difference(
@@ -173,14 +168,21 @@ class TrackTranslator:
     def _add_monitor(self, tracked: ConfigEntry, spec: Mapping[str, object], weight: str) -> None:
         words = tracked.words
         effective_weight = words[2] if words[1:2] == ("weight",) and len(words) > 2 else weight
-        # A positive weight attracts the address whenever the check succeeds, whereas Failover tries each node once.
-        action = (
-            {**_FAILOVER_ACTION, "action": "Prefer"}
-            if re.fullmatch(r"\+?0*[1-9]\d*", effective_weight, re.ASCII)
-            else _FAILOVER_ACTION
-        )
-        self._result.add_object("Monitor", to_dns_label(tracked.name, "watch"), {**spec, **action}, self._group)
-        if effective_weight not in ("", "0"):
+        number = int(effective_weight) if re.fullmatch(r"[+-]?\d{1,9}", effective_weight, re.ASCII) else 0
+        # A weight only changes the priority, so the node becomes BACKUP. Without one, it enters the state FAULT.
+        action = "Prefer" if number else "Failover"
+        if number and self._ignores_weights:
+            action = "Alert" if "script" in spec else "Failover"
+        spec = {**spec, "on": "All", "action": action, "tracking": True}
+        name = self._result.add_object("Monitor", to_dns_label(tracked.name, "watch"), spec, self._group)
+        if action == "Alert":
+            text = msg(
+                "keepalived.weight_in_sync_group",
+                "keepalived ignores a script with a weight in a sync group, so this check only raises an alert",
+            )
+            self._result.record_behavior_difference(text, tracked.line)
+        elif action == "Prefer":
+            self._result.weights[self._group, name] = number
             self._result.record_behavior_difference(
                 msg(
                     "keepalived.weights_not_summed",

@@ -48,14 +48,13 @@ _NAMES_BY_REASON = {
     ): "static_ipaddress static_routes static_rules track_group",
     msg("keepalived.notifications", "reported as events: 'hasys events -f'"): """
         smtp_alert smtp_alert_vrrp smtp_alert_checker notification_email notification_email_from smtp_server
-        smtp_helo_name smtp_connect_timeout no_email_faults notify_priority_changes notify_fifo notify_fifo_script
-        vrrp_notify_fifo vrrp_notify_fifo_script""",
-    msg("keepalived.notify_stop", "when the group stops gracefully, the undo of its notify script runs"): "notify_stop",
+        smtp_helo_name smtp_connect_timeout no_email_faults notify_priority_changes""",
     msg(
-        "keepalived.notify_fault",
-        "when a fault stops the group on its node, the undo of its notify script runs if possible",
-    ): "notify_fault",
-    msg("keepalived.notify_deleted", "when the group is deleted, the undo of its notify script runs"): "notify_deleted",
+        "keepalived.notify_stop", "when the group stops, the script for BACKUP runs; see also commonStop in node.yaml"
+    ): "notify_stop notify_deleted",
+    msg(
+        "keepalived.notify_fifo", "hasys writes to no FIFO; use a 'notify' script"
+    ): "notify_fifo notify_fifo_script vrrp_notify_fifo vrrp_notify_fifo_script",
     msg("keepalived.single_master", "two nodes never serve at the same time"): "notify_master_rx_lower_pri",
     msg(
         "keepalived.address_not_in_instance", "no instance in this file has this address"
@@ -108,7 +107,7 @@ _TRANSLATED_NAMES = """
     virtual_ipaddress virtual_ipaddress_excluded virtual_routes virtual_rules notify notify_master notify_backup
     track_script track_interface track_process script interval timeout weight fall user real_server lb_algo lvs_sched
     lb_kind lvs_method protocol persistence_timeout delay_loop retry nb_get_retry connect_timeout connect_port url path
-    status_code misc_path misc_timeout TCP_CHECK HTTP_GET SSL_GET SMTP_CHECK MISC_CHECK"""
+    status_code misc_path misc_timeout TCP_CHECK HTTP_GET SSL_GET SMTP_CHECK MISC_CHECK notify_fault"""
 """The settings that are translated. They are listed here only so that their names are recognized."""
 _KNOWN_NAMES = frozenset(_TRANSLATED_NAMES.split()) | _REASON_BY_NAME.keys()
 

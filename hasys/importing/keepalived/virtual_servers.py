@@ -191,6 +191,8 @@ class VirtualServerTranslator:
         else:
             spec["tcp"] = {"port": check_port, **check.get("tcp", {})}
         group = self._virtual_ips[address]["metadata"]["group"]
+        # keepalived stayed stopped after such a failure, so the address never returned by itself.
+        next(obj for obj in self._result.objects if obj["metadata"] == {"name": group})["spec"].pop("failover", None)
         self._result.add_object("Monitor", f"port-{port}", {**spec, "on": "All", "action": "Failover"}, group)
         self._result.record_behavior_difference(
             msg(

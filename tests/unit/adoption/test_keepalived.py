@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 
 from hasys.adoption.keepalived import handover_config, planning
 from hasys.adoption.keepalived.installation import Installation, parse_command_line
-from hasys.adoption.product import AdoptionPlan
+from hasys.adoption.product import AdoptionPlan, Inspection
 from hasys.api.schema.manifest import load
-from tests.support.messages import has_message
+from hasys.model.errors import Refused
+from hasys.node.doctor.keepalived import check_groups
+from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.import_results import specs
+from tests.support.messages import has_message, pattern
 
 VIP = "192.0.2.100"
 
@@ -22,6 +28,13 @@ def instance(
         f"vrrp_instance {name} {{\n interface {interface}\n virtual_router_id 51\n priority {priority}\n"
         f" virtual_ipaddress {{\n  {address}/24\n }}\n{more}\n}}\n"
     )
+
+
+def checked(
+    script: str = "/bin/true", options: str = "", *, name: str = "up", priority: int = 100, more: str = ""
+) -> str:
+    definition = f'vrrp_script {name} {{\n script "{script}"\n {options}\n}}\n'
+    return definition + instance(priority=priority, more=f"track_script {{\n {name}\n}}\n{more}")
 
 
 def install(directory: Path, node: str, text: str) -> Installation:
@@ -102,3 +115,70 @@ def test_handover_config_has_no_address_script_or_foreign_instance(tmp_path: Pat
 )
 def test_configuration_is_found_on_the_command_line(arguments: str, config: str) -> None:
     assert parse_command_line([*arguments.split(), "-i", "left"]) == Installation(config, "left")
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "code"),
+    [
+        (instance(more='notify_backup "echo n2"'), instance(more='notify_backup "echo n1"'), "commands_differ"),
+        (instance(), instance(more="notify_fault /bin/echo"), "commands_differ"),
+        (instance(more="notify /bin/echo"), instance(more="notify /bin/echo nobody"), "commands_differ"),
+        (instance(more="notify /bin/echo"), instance("other", more="notify /bin/echo"), "commands_differ"),
+        (instance(), instance(more="virtual_routes {\n 10.0.0.0/8 dev eth0\n}"), "commands_differ"),
+        (instance(), checked(), "checks_differ"),
+        (checked("echo n1"), checked("echo n2"), "checks_differ"),
+        (checked(options="weight 2"), checked(options="weight 60"), "checks_differ"),
+        (instance(), instance().replace("/24", "/32"), "network_differs"),
+        (instance(), instance(more="track_file {\n flag\n}"), "blocked_line"),
+        (checked("/nonexistent"), checked("/nonexistent"), "unusable_program"),
+    ],
+)
+def test_node_that_would_behave_differently_is_refused(tmp_path: Path, first: str, second: str, code: str) -> None:
+    obstacles = plan_for(tmp_path, {"n1": first, "n2": second}).obstacles
+    assert {has_message(obstacle, f"adopt_keepalived.{code}") for obstacle in obstacles} == {True}
+    assert plan_for(tmp_path, {"n1": second, "n2": first}).obstacles
+
+
+def test_script_that_keepalived_rejects_as_insecure_is_refused(tmp_path: Path) -> None:
+    (script := tmp_path / "check").touch()
+    script.chmod(0o777)
+    for setting, count in (("", 0), ("enable_script_security", 2)):
+        text = f"global_defs {{\n script_user root\n {setting}\n}}\n" + checked(str(script))
+        assert len(plan_for(tmp_path, {"n1": text, "n2": text}).obstacles) == count
+
+
+def test_harmless_differences_are_accepted_and_the_preferred_node_decides_the_failback(tmp_path: Path) -> None:
+    second = checked(options="interval 5", name="alive", priority=150, more='notify "/bin/echo"\npreempt_delay 30')
+    plan = plan_for(tmp_path, {"n1": checked(more="nopreempt\nnotify /bin/echo"), "n2": second})
+    assert plan.obstacles == []
+    assert any(has_message(note, "adopt_keepalived.timing_differs") for note in plan.result.notes)
+    assert specs(plan.result)["Group/web"]["failover"] == {"failback": {"quiet": "30s"}}
+
+
+@pytest.mark.parametrize(
+    ("weight", "more", "action"),
+    [(-20, "", "Prefer"), (-5, "", "Alert"), (-20, "nopreempt", "Alert"), (0, "nopreempt", "Failover")],
+)
+def test_check_moves_the_group_only_if_its_weight_did(tmp_path: Path, weight: int, more: str, action: str) -> None:
+    configs = {
+        node: checked(options=f"weight {weight}", priority=p, more=more) for node, p in (("n1", 100), ("n2", 90))
+    }
+    assert specs(plan_for(tmp_path, configs).result)["Monitor/up"]["action"] == action
+
+
+def test_state_of_a_member_has_no_password_and_an_old_member_is_refused(tmp_path: Path) -> None:
+    state = planning.read_node_state(install(tmp_path, "n2", checked("echo s3cret")), set())
+    raw = asdict(state)
+    inspection = Inspection("n1", {}, {}, lambda node, command: (0, json.dumps(raw)))
+    assert "s3cret" not in json.dumps(raw)
+    assert planning._fetch_node_state(inspection, "n2") == state
+    del raw["behaviors"]
+    with pytest.raises(Refused, match=pattern("adopt_keepalived.old_member")):
+        planning._fetch_node_state(inspection, "n2")
+
+
+def test_doctor_warns_about_an_adoption_without_a_comparison(tmp_path: Path) -> None:
+    group = pb.Group(status=pb.GroupStatus(adoption=pb.Adoption(product="keepalived", phase="Adopted")))
+    assert len(list(check_groups([group, pb.Group()]))) == 1
+    group.status.adoption.settings.update(plan_for(tmp_path, {"n1": instance(), "n2": instance()}).settings)
+    assert list(check_groups([group])) == []

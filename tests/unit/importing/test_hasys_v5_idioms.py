@@ -54,36 +54,40 @@ def test_active_active_instances_that_all_start_as_backup_prefer_different_nodes
     assert (preferred_node(result, "low"), preferred_node(result, "high")) == ("n2", "n1")
 
 
-@pytest.mark.parametrize(("weight", "action"), [("weight 30", "Prefer"), ("weight -30", "Failover"), ("", "Failover")])
-def test_check_with_positive_weight_attracts_group(weight: str, action: str) -> None:
+@pytest.mark.parametrize(("weight", "action"), [("weight 30", "Prefer"), ("weight -30", "Prefer"), ("", "Failover")])
+def test_check_with_weight_only_changes_the_preference(weight: str, action: str) -> None:
     result = keepalived.translate(with_track_script("/opt/is-leader", weight), NODES)
     assert specs(result)["Monitor/check"]["action"] == action
     assert validation_errors(result) == []
 
 
 @pytest.mark.parametrize(
-    ("content", "warned"),
+    ("content", "refused"),
     [
         ("pidof haproxy || systemctl stop keepalived.service", True),
         ("if ! pidof haproxy; then\n  /etc/init.d/keepalived stop\nfi", True),
         ("pidof haproxy || kill $(cat /run/keepalived.pid)", True),
         ("# systemctl stop keepalived\npidof haproxy", False),
         ("killall -0 haproxy >> /etc/keepalived/log", False),
+        ("systemctl restart nginx >> /var/log/keepalived-state.log", False),
+        ('if true; then echo "keepalived stop" >> /tmp/log; fi', False),
+        ("ps ax | grep nginx | grep -v keepalived", False),
+        ("echo secret | sudo -S systemctl stop keepalived", True),
     ],
 )
-def test_check_script_that_stops_keepalived_is_reported(tmp_path: Path, content: str, warned: bool) -> None:
+def test_check_script_that_stops_keepalived_is_refused(tmp_path: Path, content: str, refused: bool) -> None:
     (tmp_path / "check.sh").write_text(content)
     for command in (f"{tmp_path}/check.sh", f"/bin/sh {tmp_path}/check.sh"):
         result = run_import("keepalived", with_track_script(command))
-        assert result.exit_code == 0
-        assert (has_message(result.stderr, "keepalived.check_stops_keepalived")) == warned
+        assert result.exit_code == int(refused)
+        assert has_message(result.stderr, "keepalived.script_stops_keepalived") == refused
         assert not has_message(result.stderr, "keepalived.script_unreadable")
 
 
-def test_inline_check_that_stops_keepalived_is_reported() -> None:
+def test_inline_check_that_stops_keepalived_is_refused() -> None:
     assert has_message(
         run_import("keepalived", with_track_script("pidof nginx || killall keepalived")).stderr,
-        "keepalived.check_stops_keepalived",
+        "keepalived.script_stops_keepalived",
     )
 
 

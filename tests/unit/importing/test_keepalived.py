@@ -55,14 +55,15 @@ def import_instance(body: str, before: str = "", nodes: list[str] = NODES) -> Im
     return keepalived.translate(text, nodes)
 
 
-def test_instances_become_groups_and_notify_scripts_become_command_with_undo() -> None:
+def test_instances_become_groups_and_notify_scripts_become_a_command() -> None:
     result = keepalived.translate(FULL_CONFIG, NODES)
     imported = specs(result)
-    assert imported["Group/both"] == {"nodes": [{"name": "n1", "priority": 150}, {"name": "n2", "priority": 100}]}
-    assert imported["Group/alone"] == {"nodes": [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 150}]}
+    assert imported["Group/both"]["nodes"] == [{"name": "n1", "priority": 150}, {"name": "n2", "priority": 100}]
+    assert imported["Group/alone"]["nodes"] == [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 150}]
     assert imported["Command/notify"] == {
         "run": {"command": ["/etc/keepalived/up.sh", "now"]},
-        "undo": {"command": ["/etc/keepalived/down.sh"]},
+        "standby": {"command": ["/etc/keepalived/down.sh"]},
+        "fault": {"command": ["true"]},
         "onStartFailure": "Continue",
         "after": ["ip-192-0-2-10", "ip-192-0-2-11", "ip-2001-db8-5"],  # The addresses are up when it runs.
     }
@@ -176,14 +177,14 @@ def test_script_is_followed_by_user_and_group_and_quotes_enclose_arguments(setti
 
 
 def test_lone_notify_backup_and_sync_group_scripts_are_translated() -> None:
-    assert specs(import_instance("notify_backup /down.sh"))["Command/notify"]["undo"] == {"command": ["/down.sh"]}
+    assert specs(import_instance("notify_backup /down.sh"))["Command/notify"]["standby"] == {"command": ["/down.sh"]}
     sync = "vrrp_sync_group G { group { VI_1 }\nnotify_master /up.sh\nnotify_backup /down.sh\nnotify /any.sh }"
     result = import_instance("notify_master /first.sh", sync)
     imported = specs(result)
     assert [imported[f"Command/notify{n}"]["run"]["command"] for n in ("", "-2", "-3")] == [
-        ["/first.sh"], ["/up.sh"], ["/any.sh", "GROUP", "G", "MASTER", "100"],
+        ["/first.sh"], ["/up.sh"], ["/any.sh", "GROUP", "G", "MASTER", "0"],
     ]  # fmt: skip
-    assert imported["Command/notify-3"]["undo"] == {"command": ["/any.sh", "GROUP", "G", "BACKUP", "100"]}
+    assert imported["Command/notify-3"]["standby"] == {"command": ["/any.sh", "GROUP", "G", "BACKUP", "0"]}
     assert validation_errors(result) == []
 
 
@@ -191,7 +192,8 @@ def test_generic_notify_script_gets_state_and_runs_as_script_user() -> None:
     result = import_instance("priority 120\nnotify '/any.sh x'", "global_defs { script_user ops }")
     assert specs(result)["Command/notify"] == {
         "run": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "MASTER", "120"], "user": "ops"},
-        "undo": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "BACKUP", "120"], "user": "ops"},
+        "standby": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "BACKUP", "120"], "user": "ops"},
+        "fault": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "FAULT", "120"], "user": "ops"},
         "onStartFailure": "Continue",
         "after": ["ip-192-0-2-10"],
     }
@@ -207,8 +209,8 @@ def test_first_duplicate_notify_script_wins_as_in_keepalived() -> None:
 @pytest.mark.parametrize(
     ("body", "priorities", "failback"),
     [
-        ("state MASTER\npriority 101", [101, 51], None),
-        ("state BACKUP\npriority 100", [100, 150], None),
+        ("state MASTER\npriority 101", [101, 51], "1s"),
+        ("state BACKUP\npriority 100", [100, 150], "1s"),
         ("state BACKUP\nnopreempt\npriority 101", [101, 51], None),
         ("state BACKUP\npreempt_delay 300\npriority 101", [101, 51], "300s"),
         ("@n1 priority 90\n@n2 priority 120\nstate BACKUP\npreempt", [90, 120], "1s"),
@@ -221,8 +223,6 @@ def test_priority_state_and_preemption_determine_preferred_node_and_failback(
     group = specs(result)["Group/vi-1"]
     assert [node["priority"] for node in group["nodes"]] == priorities
     assert group.get("failover") == (None if failback is None else {"failback": {"quiet": failback}})
-    notes = [note for note in result.notes if has_message(note, "keepalived.no_failback")]
-    assert bool(notes) == (failback is None and "nopreempt" not in body)
     assert result.skipped == []
     assert validation_errors(result) == []
 
@@ -259,7 +259,7 @@ def test_interface_name_can_differ_per_node() -> None:
     ]
 
 
-def test_routes_and_rules_become_ip_commands_with_undo() -> None:
+def test_routes_and_rules_become_ip_commands() -> None:
     result = import_instance("""virtual_routes {
         src 192.0.2.10 to 198.51.100.0/24 gw 192.0.2.1 dev eth0 no_track
         2001:db8:1::/48 via 2001:db8::1
@@ -268,8 +268,8 @@ def test_routes_and_rules_become_ip_commands_with_undo() -> None:
     virtual_rules { to 192.0.2.0/24 table 1 }""")
     imported = specs(result)
     route = ["src", "192.0.2.10", "198.51.100.0/24", "via", "192.0.2.1", "dev", "eth0"]
-    assert imported["Command/route"]["run"]["command"] == ["ip", "route", "replace", *route]
-    assert imported["Command/route"]["undo"]["command"] == ["ip", "route", "del", *route]
+    assert imported["Command/route"]["run"]["command"] == ["ip", "route", "replace", *route, "proto", "18"]
+    assert imported["Command/route"]["standby"]["command"][4:] == ["ip", "route", "del", *route]
     assert imported["Command/route-2"]["run"]["command"][:4] == ["ip", "-6", "route", "replace"]
     assert imported["Command/rule"]["run"]["command"] == ["ip", "rule", "add", "to", "192.0.2.0/24", "table", "1"]
     assert len(result.skipped) == 1
@@ -292,10 +292,10 @@ vrrp_script idle { script /bin/true }"""
         "track_script { chk\n lost }\ntrack_process { proxy }\ntrack_interface { eth0\n eth2 }", before
     )
     imported = specs(result)
-    failover_action = {"on": "All", "action": "Failover"}
+    action = {"on": "All", "action": "Prefer", "tracking": True}
     assert imported["Monitor/chk"] == {
         "script": {"command": ["killall", "-0", "nginx"], "user": "nobody"},
-        "interval": "2s", "timeout": "1s", "failures": 3, **failover_action,
+        "interval": "2s", "timeout": "1s", "failures": 3, **action,
     }  # fmt: skip
     assert imported["Monitor/proxy"]["processCount"] == {"name": "haproxy", "minimum": 2}
     assert imported["Monitor/eth2"]["network"] == {"interfaces": ["eth2"]}
@@ -464,7 +464,6 @@ def test_virtual_server_without_address_is_reported_with_advice() -> None:
         ("unicast_peer { 192.0.2.2 }", "unicast_peer: 192.0.2.2: " + english("keepalived.unicast_peers")),
         ("track_file { f weight 1 }", "track_file: f weight 1: " + english("keepalived.track_file")),
         ("track_bfd { b }", "track_bfd: b: " + english("keepalived.no_bfd")),
-        ("notify_fault /fault.sh", "notify_fault /fault.sh: " + english("keepalived.notify_fault")),
         ("notify_stop /stop.sh", "notify_stop /stop.sh: " + english("keepalived.notify_stop")),
         ("prioritiy 100", english("keepalived.similar_setting", name="priority")),
         ("priority ${PRIORITY}", "priority ${PRIORITY}: " + english("keepalived.placeholder")),
@@ -606,3 +605,37 @@ def test_file_whose_groups_would_have_no_address_is_refused(address: str, settin
     result = CliRunner().invoke(app, ["import", "keepalived", "-", "--node", "n1"], input=text)
     assert result.exit_code == status
     assert has_message(result.stderr, "cli_import.no_keepalived_address") == bool(status)
+
+
+@pytest.mark.parametrize(
+    ("body", "code"),
+    [
+        ("track_file { flag }", "essential_line"),
+        ("track_bfd { peer }", "essential_line"),
+        ("track_interface { eth2 weight 5 reverse }", "essential_line"),
+        ("virtual_routes { 10.0.0.0/8 via 192.0.2.1 or 192.0.2.2 }", "essential_line"),
+        ('@n2 notify_backup "/follow n1"', "host_specific_script"),
+        ('@n1 notify_backup "/follow n2"', "host_specific_script"),
+        ('@n1 $PEER=n2\n@n2 $PEER=n1\nnotify_backup "/follow ${PEER}"', "host_specific_script"),
+        ('notify_fault "systemctl stop keepalived"', "script_stops_keepalived"),
+        ('notify_master "pidof keepalived && /start"', "script_needs_keepalived"),
+    ],
+)
+def test_file_that_would_behave_differently_is_refused(body: str, code: str) -> None:
+    arguments = ["import", "keepalived", "-", "--node", "n1", "--node", "n2"]
+    result = CliRunner().invoke(app, arguments, input=instance_with(body))
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert has_message(result.stderr, f"keepalived.{code}")
+
+
+def test_lines_that_keepalived_ignores_too_are_no_reason_for_a_refusal() -> None:
+    assert import_instance("notify /a\nnotify /b\ntrack_script { undefined }\n@n2 priority 20").blockers == {}
+
+
+@pytest.mark.parametrize(("setting", "action"), [("", "Alert"), ("sync_group_tracking_weight", "Prefer")])
+def test_weighted_script_moves_a_sync_group_only_if_weights_are_enabled(setting: str, action: str) -> None:
+    before = "vrrp_script up { script /up\nweight -60 }\nvrrp_instance other { virtual_ipaddress { 192.0.2.11 } }\n"
+    result = import_instance(
+        "track_script { up }", before + f"vrrp_sync_group G {{ group {{ VI_1\nother }}\n{setting} }}"
+    )
+    assert specs(result)["Monitor/up"]["action"] == action
