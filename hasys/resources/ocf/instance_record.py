@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Mapping
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, fields
 from typing import Any
 
+from anyio import to_thread
+
+from hasys.linux.netlink import RouteNetlink
+from hasys.linux.source_routes import detach_own_routes
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.ocf.exit_codes import ExitCode
@@ -57,6 +62,9 @@ async def stop_instance(runner: ActionRunner, record: InstanceRecord, cgroup: Cg
     ``needs_proof`` says that the instance may consist of more than these processes. After a failed action, raise
     :class:`TemporaryError` in that case, unless the agent confirms that the instance is not running.
     """
+    spec = runner.resource.spec
+    if spec.agent == "ocf:heartbeat:IPsrcaddr" and spec.parameters.get("destination", "") in ("", "0.0.0.0/0"):
+        await to_thread.run_sync(_reset_source, spec.parameters.get("ipaddress", ""))
     try:
         result = await runner.run("stop")
     except HasysError as e:
@@ -69,6 +77,12 @@ async def stop_instance(runner: ActionRunner, record: InstanceRecord, cgroup: Cg
     if error and needs_proof and (await runner.probe()).code != ExitCode.NOT_RUNNING:
         raise build_stop_error(error)
     return error
+
+
+def _reset_source(address: str) -> None:
+    """Undo the start of IPsrcaddr. Without a carrier, its stop action fails and leaves the default route changed."""
+    with suppress(OSError), closing(RouteNetlink()) as netlink:
+        detach_own_routes(netlink, [address])
 
 
 def build_stop_error(cause: str) -> TemporaryError:
