@@ -64,6 +64,14 @@ def _note_defaults(config: Configuration, result: PacemakerImport) -> None:
             "hasys restarts only the resource that failed, not those after it, and forgets failures by itself",
         )
     )
+    if any(item["kind"] == "OcfResource" for item in result.objects):
+        result.record_behavior_difference(
+            msg(
+                "pacemaker_import.second_instance",
+                "hasys reports an OCF resource that also runs on a Standby, but does not stop it; keep the services "
+                "from starting at boot",
+            )
+        )
     result.record_behavior_difference(
         msg(
             "pacemaker_import.stop_first",

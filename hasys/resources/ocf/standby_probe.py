@@ -9,6 +9,7 @@ import time
 import anyio
 
 from hasys.api.schema.kinds import resource_kind
+from hasys.api.schema.kinds.ocf_resource import is_standard_agent
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.ocf.exit_codes import ExitCode, Severity, exit_reason, severity_of
@@ -28,6 +29,8 @@ MAX_ACTION_SECONDS = 20.0
 """The limit on one action, because the checks of a node's groups run one after another."""
 REVALIDATE_SECONDS = 300.0
 """The time for which a passed validation stays valid. The validation of a cloud agent calls the provider's API."""
+_FILE_AGENTS = ("Dummy", "symlink")
+"""The agents whose resource is a file. Others may report the state of the Active, or a start after the boot."""
 _MISSING_COMMAND = re.compile(r"couldn't find command: (/usr/|/s?bin/|[^/\s]+$)", re.MULTILINE)
 """The message of the agents' shell library for a missing system program."""
 _MISSING_ADDRESS = "Cannot assign requested address"
@@ -69,7 +72,8 @@ class StandbyProber:
         """Request the stop that a crash of this machine has prevented, if the resource has survived the reboot."""
         group, name = resource.metadata.group, resource.metadata.name
         is_leftover = probe.code is not None and self._leftovers.take(group, name)
-        if is_leftover and probe.is_active and not self._is_managed_here(group, name):
+        is_file = is_standard_agent(resource.spec.agent, _FILE_AGENTS)
+        if is_leftover and is_file and probe.is_active and not self._is_managed_here(group, name):
             marker = StopMarker(self._records, group, name)
             marker.write(InstanceRecord(encode_resource(resource), time.monotonic(), is_started=True))
             marker.request_stop()

@@ -57,6 +57,7 @@ esac
 """An agent whose resource is a state file. The file ACTION.sh, if it exists, runs at the beginning of the action."""
 STATEFUL, DAEMON = "ocf:test:Scripted", "ocf:heartbeat:anything"
 """Two names of the agent: hasys knows nothing about the first, and takes the second for one that starts processes."""
+LINK = "ocf:heartbeat:symlink"
 
 
 class OcfHarness(DriverHarness):
@@ -69,9 +70,9 @@ class OcfHarness(DriverHarness):
         self.cgroup = Cgroup(self.base.path / "groups/web/step")
         self.marker = StopMarker(self.records, "web", "step")
         self.leftovers = Leftovers(directory, self.records)
-        for agent in (STATEFUL, DAEMON):
+        for agent in (STATEFUL, DAEMON, LINK):
             path = directory.joinpath("resource.d", *agent.split(":")[1:])
-            path.parent.mkdir(parents=True)
+            path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(AGENT)
             path.chmod(0o755)
 
@@ -398,9 +399,11 @@ async def test_probe_expects_an_earlier_address_to_be_missing(
     assert bool(await node.probe(node.resource(), earlier)) == is_reported
 
 
-@pytest.mark.parametrize("has_crashed", [True, False])
-async def test_standby_stops_only_what_a_crash_of_the_machine_has_left(node: OcfHarness, has_crashed: bool) -> None:
-    driver = node.driver()
+@pytest.mark.parametrize(("agent", "has_crashed"), [(LINK, True), (LINK, False), (STATEFUL, True)])
+async def test_standby_stops_only_what_a_crash_of_the_machine_has_left(
+    node: OcfHarness, agent: str, has_crashed: bool
+) -> None:
+    driver = node.driver(agent)
     async with running(driver):
         await node.leftovers.save()
     if not has_crashed:
@@ -409,12 +412,12 @@ async def test_standby_stops_only_what_a_crash_of_the_machine_has_left(node: Ocf
     node.marker.remove()
     node.records.boot_id = "the next boot"
     node.leftovers = Leftovers(node.directory, node.records)
-    if has_crashed:
+    if has_crashed and agent == LINK:
         assert node.state_file.exists()
         async with node.stopping_requested():
-            assert await node.probe(node.resource()) == ""
+            assert await node.probe(node.resource(agent)) == ""
             await until(lambda: not node.marker.exists())
-    assert not node.state_file.exists()
+        assert not node.state_file.exists()
     node.state_file.touch()  # An administrator starts it.
-    assert "is running on this node" in await node.probe(node.resource())
+    assert "is running on this node" in await node.probe(node.resource(agent))
     assert not node.marker.exists()
