@@ -2,7 +2,7 @@
 
 The store's replica record is kept in memory. Each node has Debian's layout in its own directory, an address in
 127.0.0.0/8, a cgroup, and a replica that runs as primary or standby according to the store. A simulated power loss
-kills a node's processes and leaves its files as they are.
+kills a node's processes. With volatile disks, it also discards the unsynced writes to the data directory.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 from tests.support.databases import postgresql_versions
 from tests.support.files import read_if_exists
+from tests.support.volatile_disk import VolatileDisk
 
 BIN_DIR = postgresql_versions.bin_dir()
 """The programs of the default version: the newest Debian installation, unless ``HASYS_POSTGRESQL`` is set."""
@@ -128,6 +129,7 @@ class Node:
         self.directory = env.directory / self.name
         self.cgroup = Cgroup(env.cgroup.path / self.name)
         self.quarantine = Quarantine(self.directory / "quarantine")
+        self.disk: VolatileDisk | None = None
         self.partitioned = False
         """Whether the node is cut off from the store."""
         self.responses_to_drop = 0
@@ -315,11 +317,15 @@ class Node:
         await self.replica.stop(force=force)
 
     async def power_off(self) -> None:
-        """Kill all of the node's processes at once, and leave its files as they are."""
+        """Kill all of the node's processes at once, and discard the unsynced writes if its disk is volatile."""
         self._scope.cancel()
         self.cgroup.kill()
         await self._idle.wait()
         await self.replica._context.server.kill()
+        if self.disk:
+            _remove_shared_memory(self.data / "postmaster.pid")
+            with self.disk.power_cut():
+                pass
         self.reset_replica()
 
     def start_unmanaged(self) -> subprocess.Popen[bytes]:
@@ -517,12 +523,14 @@ class Environment:
             with anyio.CancelScope(shield=True):
                 await node.power_off()
             _remove_shared_memory(node.data / "postmaster.pid")
+            if node.disk:
+                node.disk.unmount()
         self.cgroup.remove()
         _FREE_HOST_OFFSETS.append(self.host_offset)
 
 
 def _create_temp_dir(prefix: str) -> Path:
-    """Create a directory that the server's user can access. It is in memory, because power losses are only kills."""
+    """Create a directory that the server's user can access. It is in memory, for speed."""
     directory = Path(tempfile.mkdtemp(prefix=prefix, dir="/dev/shm"))
     directory.chmod(0o755)
     shutil.chown(directory, "postgres", "postgres")
@@ -564,12 +572,14 @@ async def create_environment(
     verbose: bool = False,
     packaged: bool = False,
     plain: bool = False,
+    volatile: bool = False,
     version: int = postgresql_versions.DEFAULT_VERSION,
 ) -> AsyncIterator[Environment]:
     """Yield an environment of ``count`` nodes, none of which runs yet.
 
     The first node has a cluster. With ``packaged``, so do the others, as after a package installation. With ``plain``,
     every node has a plain data directory instead of Debian's layout. ``version`` is the major version of PostgreSQL.
+    With ``volatile``, the data directories are on disks that lose unsynced writes.
     """
     directory = _create_temp_dir("hasys-postgresql-")
     postgresql_versions.expose_in_this_process()
@@ -584,6 +594,8 @@ async def create_environment(
                     if plain
                     else to_thread.run_sync(node.create_debian_layout, template)
                 )
+                if volatile:
+                    node.disk = VolatileDisk(node.directory / "data", node.directory / "disk.img")
                 await to_thread.run_sync(node.discover_cluster)
                 env.nodes.append(node)
             try:

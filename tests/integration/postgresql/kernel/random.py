@@ -30,6 +30,7 @@ from hasys.resources.postgresql.synchronous_replication import SyncReplication
 from hasys.resources.postgresql.synchronous_standby_names import SyncStandbyNames
 from hasys.v1 import objects_pb2 as pb
 from tests.integration.postgresql.kernel.environment import PORT, Environment, FakeStore, Node, create_environment
+from tests.support.lab.mount_namespace import unshare_mounts
 
 CLIENT_COUNT = 6
 """Every second client stays connected to its server for as long as that server responds."""
@@ -377,7 +378,7 @@ async def main(options: argparse.Namespace) -> int:
         kinds = (*kinds, "behind", "behind", *(("mode",) * 4 if options.mode == "mixed" else ()))
     lost: list[BaseException] = []
     try:
-        async with create_environment(options.nodes, verbose=True, packaged=True) as env:
+        async with create_environment(options.nodes, verbose=True, packaged=True, volatile=True) as env:
             if options.mode != "synchronous" or options.rule == "catch-up":  # That rule applies only to a quorum.
                 env.spec.replication = pb.PostgreSQLSpec.Quorum
             run = FaultRun(env, options.seed, kinds)
@@ -399,4 +400,5 @@ if __name__ == "__main__":
     parser.add_argument("--mode", choices=["synchronous", "quorum", "mixed"], default="synchronous")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--break", dest="rule", choices=list(RULE_VIOLATIONS))
+    unshare_mounts()
     sys.exit(anyio.run(main, parser.parse_args()))
