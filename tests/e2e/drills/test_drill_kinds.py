@@ -19,7 +19,7 @@ from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.lab import booted
 from tests.support.lab.environment import lab_or_skip
-from tests.support.lab.instrumented import Cluster
+from tests.support.lab.instrumented import Cluster, RootDiskLab
 from tests.support.lab.leftovers import find_directories
 from tests.support.messages import has_message
 
@@ -108,7 +108,7 @@ class ShopCluster:
 
 @pytest.fixture(scope="module")
 def shop() -> Iterator[ShopCluster]:
-    with lab_or_skip() as lab:
+    with lab_or_skip(RootDiskLab) as lab:
         cluster = Cluster(lab, profile="wan")  # No test measures time, and the cluster must survive a busy machine.
         booted.start(cluster)
         lab.record.data.chmod(0o711)  # The database user must be able to enter it.

@@ -18,7 +18,7 @@ from hasys.lab.shell import LabError, until
 from hasys.linux import cgroup, procfs
 from tests.proofs import proves
 from tests.support.lab.environment import lab_or_skip
-from tests.support.lab.instrumented import Cluster
+from tests.support.lab.instrumented import Cluster, RootDiskLab
 from tests.support.lab.leftovers import find_directories
 from tests.support.messages import english, has_message
 
@@ -157,7 +157,7 @@ def replica_path(machine: Any) -> Path:
 
 @pytest.fixture(scope="module")
 def shop() -> Iterator[ShopCluster]:
-    with lab_or_skip() as lab:
+    with lab_or_skip(RootDiskLab) as lab:
         cluster = Cluster(lab)
         cluster.start()
         for name in cluster.nodes:

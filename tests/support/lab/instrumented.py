@@ -18,7 +18,7 @@ from tests.support.lab.lines import Line, LongSwitch, Way
 from tests.support.lab.mount_namespace import has_private_mounts
 from tests.support.lab.volatile_machine import VolatileMachine, share_mounts_below
 
-__all__ = ["Cluster", "Lab", "disk_manifest"]
+__all__ = ["Cluster", "Lab", "RootDiskLab", "disk_manifest"]
 
 
 class Lab(lab.Lab):
@@ -64,6 +64,13 @@ class Lab(lab.Lab):
         super().power_on(name)
         if name in self._boot_arguments:
             start_at_boot(self.machines[name], self._boot_arguments[name])
+
+
+class RootDiskLab(Lab):
+    """A lab whose machines keep their files on the root file system, the only one that a drill sees without fstab."""
+
+    def _create_machine(self, spec: Spec) -> Machine:
+        return Machine(spec, self.record, self.switch)
 
 
 class Cluster(cluster.Cluster):

@@ -26,14 +26,14 @@ class VolatileMachine(Machine):
 
     @property
     def _member_dir(self) -> Path:
-        return self.record.data / "cluster" / self.name
+        return (self.record.data / "cluster" / self.name).resolve()
 
     def power_on(self) -> None:
         self.disk.mkdir(exist_ok=True)
         for purpose, path in (("disk", self.disk), ("member", self._member_dir)):
             if path in self._disks:
                 self._disks[path].sync()
-            elif path.is_dir() and not (path.is_symlink() or path.is_mount() or _has_mounts_below(path)):
+            elif path.is_dir() and not (path.is_mount() or _has_mounts_below(path)):
                 image = self.record.data / f"{self.name}.{purpose}.ext4"
                 self._disks[path] = VolatileDisk(path, image, flushes=purpose == "member")
         boot_id = self.record.data / f"{self.name}.boot_id"
