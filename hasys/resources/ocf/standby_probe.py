@@ -110,6 +110,6 @@ def _is_certain_failure(result: ActionResult, context: PreflightContext) -> bool
 
 def _blames_address(output: str, context: PreflightContext) -> bool:
     """Return whether an agent misses an earlier address of the group, or a gateway that this address may reach."""
-    addresses = {resource_kind(earlier).claims(earlier).get("address") for earlier in context.earlier}
+    addresses = {claims(item).get("address") for item in context.earlier if (claims := resource_kind(item).claims)}
     words = {word.strip(".:") for word in re.findall(r"[\w.:]+", exit_reason(output).lower())}
     return _MISSING_ADDRESS in output or not words.isdisjoint(addresses) or {"gateway", "unreachable"} <= words
