@@ -91,7 +91,9 @@ class ScheduleRevoker:
             if reason := await self._find_revocation(cluster, spec):
                 # The manager itself is only a Viewer. If the author may not cancel, the operation cannot start either.
                 with suppress(Denied):
-                    cancel = pb.OperationSpec(type="Cancel", group=spec.group, cancels=name, reason=reason)
+                    cancel = pb.OperationSpec(
+                        type=pb.OperationSpec.Cancel, group=spec.group, cancels=name, reason=reason
+                    )
                     await cluster.client.on_behalf(author.person, author.directory_groups).create_operation(cancel)
                     action = msg(
                         "audit.schedule_revoked",
