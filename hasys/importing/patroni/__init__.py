@@ -396,16 +396,16 @@ class _Scripts:
         return self._add("pre-promote", {"run": self._script(command)})
 
     def add_callbacks(self, database: str, scope: str, primary_role: str) -> None:
-        """Add the Commands that run after a promotion and before a stop."""
+        """Add the Commands that run after a change of the role and before a stop."""
         common = {"after": [database], "onStartFailure": "Continue"}
         if command := self._pop_command("callbacks", "on_role_change"):
-            run, undo = ([*command, "on_role_change", role, scope] for role in (primary_role, "replica"))
-            self._add("on-role-change", {"run": self._script(run), "undo": self._script(undo), **common})
+            run, standby = ([*command, "on_role_change", role, scope] for role in (primary_role, "replica"))
+            self._add("on-role-change", {"run": self._script(run), "standby": self._script(standby), **common})
             self._result.record_behavior_difference(
                 msg(
-                    "import_patroni.role_change",
-                    "on_role_change gets the role {role} whenever the group starts, and replica before a graceful "
-                    "stop; it is not called when a node is fenced, so use a VirtualIP for an address",
+                    "import_patroni.role_callback",
+                    "on_role_change gets the role {role} whenever the group starts, and replica after a boot, a stop "
+                    "or a fence; the next primary does not wait for the latter, so use a VirtualIP for an address",
                     role=primary_role,
                 )
             )
@@ -416,8 +416,7 @@ class _Scripts:
         self._result.record_behavior_difference(
             msg(
                 "import_patroni.scripts",
-                "scripts run as the user postgres for at most 60s, only on the Active, and at every start or stop of "
-                "the group",
+                "scripts run as the user postgres with a timeout of 60s, and at every start or stop of the group",
             )
         )
         return self._result.add_object("Command", name, spec, self._group)

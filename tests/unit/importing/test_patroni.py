@@ -122,7 +122,7 @@ def test_scripts_become_commands_with_the_arguments_of_patroni() -> None:
     assert specs(result)["Command/pre-promote"]["run"]["command"] == ["/opt/fence", "old primary"]
     command = specs(result)["Command/on-role-change"]
     assert command["run"]["command"] == ["/opt/role", "on_role_change", "master", "Shop_DB"]
-    assert command["undo"]["command"][2] == "replica"
+    assert command["standby"]["command"][2] == "replica"
     assert any("callbacks.on_start" in line for line in result.skipped)
 
 
