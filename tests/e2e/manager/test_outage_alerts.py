@@ -98,6 +98,10 @@ def test_majority_loss_and_total_outage_are_alerted_and_counted_as_downtime() ->
         assert has_message(held.subject, "alert.group_forced_without_majority", node=survivor)
         monitored.recover("MajorityRestored")
         monitored.compare_downtime(fault_time, down)
+        assert monitored.manager.call("Past/Events", text=f"group:{GROUP} reason:GroupDown").get("events")
+        (rescue,) = [move for move in monitored.manager.call("Past/Moves")["moves"] if move["kind"] == "adoption"]
+        measured = monitored.client.outage(fault_time).longest
+        assert float(rescue["outage"].removesuffix("s")) == pytest.approx(measured, abs=TOLERANCE_SECONDS)
 
         down = monitored.manager.report(GROUP).down
         fault_time = monitored.power_off(*monitored.cluster.members)
