@@ -87,7 +87,7 @@ class MessageFormatter:
             text += [self._omitted_count_line(len(ordered) - MAX_INCIDENTS), ""]
         link = self._page_link(worst if len(ordered) == 1 else None)
         body = "\n".join((*text, *self._sender_footer(), link)).strip() + "\n"
-        title = self._translate(_subject_with_severity(worst, _shorten(subject, MAX_SUBJECT_LENGTH)))
+        title = self._translate(subject_with_severity(worst, _shorten(subject, MAX_SUBJECT_LENGTH)))
         brief = truncate(
             f"{title} - {worst.cluster_name}\n{self._cause(worst)}".strip(), MAX_BRIEF_LENGTH - len(link) - 1
         )
@@ -276,7 +276,7 @@ def _shown_severity(incident: pb.Incident) -> str:
     return incident.grade if worst == Severity.NORMAL else min(worst, incident.grade, key=severity_rank)
 
 
-def _subject_with_severity(incident: pb.Incident, subject: str) -> str:
+def subject_with_severity(incident: pb.Incident, subject: str) -> str:
     """Prefix the subject with the incident's severity. An unknown severity counts as critical."""
     if _is_recovery(incident):
         return msg("notification.title_recovery", "[OK] {subject}", subject=subject)

@@ -4,10 +4,18 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.manager.notifications.message_format import MAX_BRIEF_LENGTH, MAX_INCIDENTS, Message, truncate
+from hasys.manager.notifications.incidents import headline_event
+from hasys.manager.notifications.message_format import (
+    MAX_BRIEF_LENGTH,
+    MAX_INCIDENTS,
+    Message,
+    subject_with_severity,
+    truncate,
+)
 from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.coded_messages import msg
+from hasys.model.event_catalog import Severity
 
 _MAX_REASONS = 3
 
@@ -15,8 +23,8 @@ _MAX_REASONS = 3
 def shorten(message: Message, language: str) -> Message:
     """Return the short form of a message about incidents. Open and severe incidents come first."""
     incidents = tuple(map(_without_free_text, message.incidents))
-    ordered = sorted(incidents, key=lambda incident: (incident.over, incident.grade != message.severity))
-    lines = [_summarize(incident) for incident in ordered[:MAX_INCIDENTS]]
+    ordered = sorted(message.incidents, key=lambda incident: (incident.over, incident.grade != message.severity))
+    lines = [translate_text(_summarize(incident), language) for incident in ordered[:MAX_INCIDENTS]]
     notice = msg(
         "notification.shortened",
         "The full message was rejected. See the web manager for details (incidents: {count}).",
@@ -28,8 +36,9 @@ def shorten(message: Message, language: str) -> Message:
 
 def _summarize(incident: pb.Incident) -> str:
     name = "/".join(filter(None, (incident.cluster_name, incident.group or incident.node)))
-    reasons = ", ".join(event.reason for event in incident.events[-_MAX_REASONS:])
-    return f"[{incident.grade}] {name}: {reasons}"
+    problems = [event.reason for event in incident.events if event.type != Severity.NORMAL][:_MAX_REASONS]
+    reasons = dict.fromkeys([*problems, *([headline_event(incident).reason] if incident.events else [])])
+    return subject_with_severity(incident, f"{name}: {', '.join(reasons)}")
 
 
 def _without_free_text(original: pb.Incident) -> pb.Incident:

@@ -170,7 +170,7 @@ async def test_mail_that_a_filter_rejects_arrives_in_a_short_form(server_context
         contact = _mail_contact(port, ca_pem)
         response = await send_in_thread(contact, _message(contact, "lottery"))
     assert response == english("delivery.shortened", error="554 5.7.1 spam")
-    assert mailbox.mails[-1]["Subject"] == "[Critical] factory/web: GroupFailed"
+    assert mailbox.mails[-1]["Subject"] == "[심각] factory/web: GroupFailed"
 
 
 @pytest.mark.parametrize("reply", ["550 5.7.30 Basic authentication is not supported", "535 5.7.139 Unsuccessful"])

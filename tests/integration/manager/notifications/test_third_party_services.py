@@ -13,11 +13,12 @@ from xml.etree import ElementTree
 import pytest
 
 from hasys.manager.notifications.channels import SendError, chat_webhook, http_request, send
+from hasys.manager.notifications.channels.short_form import shorten
 from hasys.manager.notifications.contacts import check_contact
 from hasys.manager.notifications.message_format import MessageFormatter
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
-from tests.support.manager.notifications.event_builders import event, incident
+from tests.support.manager.notifications.event_builders import event, failover, incident
 from tests.support.manager.notifications.harness import NOON
 from tests.support.messages import has_message, pattern
 
@@ -159,3 +160,13 @@ def test_recipient_of_the_full_message_gets_no_short_form(server: Server) -> Non
     with pytest.raises(SendError, match="400"):
         alert(service(f"{TELEGRAM}/-1002"))
     assert len(server.bodies) == 2
+
+
+def test_short_form_distinguishes_a_failover_from_an_all_clear() -> None:
+    formatter, all_clear = MessageFormatter(pb.Contact(language="en")), incident(event("GroupRunning", NOON))
+    all_clear.grade, all_clear.over = "Critical", True
+    messages = [formatter.incident_message([item], "k1", NOON) for item in (incident(*failover()), all_clear)]
+    assert [shorten(message, "en").subject for message in messages] == [
+        "[Warning] factory/web: FailoverStarted, GroupRunning",
+        "[OK] factory/web: GroupRunning",
+    ]
