@@ -102,6 +102,7 @@ def _translate_imported_config(request: pb.TranslateRequest) -> ImportResult:
     match products[0] if len(products) == 1 else request.product if request.product in products else "":
         case "keepalived":
             result = keepalived.translate(text, nodes)
+            result.check_equivalent()
             result.objects = result.objects if keepalived.has_service(result) else []
             return result
         case "pacemaker":

@@ -108,3 +108,9 @@ async def test_translation_is_refused_when_nodes_are_missing_or_invalid() -> Non
         await Manifests().translate(pb.TranslateRequest(product="keepalived"), REQUESTER)
     with pytest.raises(Refused, match="0 to 1000"):
         await Manifests().translate(pb.TranslateRequest(product="keepalived", nodes=["n1=high"]), REQUESTER)
+
+
+async def test_keepalived_config_that_would_not_fail_over_is_refused() -> None:
+    text = "vrrp_instance web {\n virtual_ipaddress { 192.0.2.100/24 }\n track_file { flag }\n}\n"
+    with pytest.raises(Refused, match=pattern("keepalived.essential_line")):
+        await Manifests().translate(pb.TranslateRequest(product="keepalived", text=text, nodes=["n1"]), REQUESTER)
