@@ -45,6 +45,8 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
         on_progress(msg("hand_over.result", "hand-over: {message}", message=result))
     except HasysError as error:
         on_progress(msg("hand_over.failed", "hand-over failed, stopping anyway: {error}", error=error))
+        with suppress(HasysError):
+            asyncio.run(_demote_if_fenced(config, on_progress))
     if config.common_stop is not None:
         on_progress(
             msg(
@@ -55,6 +57,13 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
         )
     if config.arbiter is not None and config.arbiter.kind in (NFS, SMB) and systemd.is_shutting_down():
         arbiter_worker.release_share(config.run_dir, arbiter_worker.request_timeout(config))
+
+
+async def _demote_if_fenced(config: NodeConfig, on_progress: ProgressCallback) -> None:
+    from hasys.node.shutdown_demotion import demote_commands, find_commands
+
+    if (commands := find_commands(config)) and not await _read_remaining_leases(config):
+        await demote_commands(config, commands, on_progress)
 
 
 def _run_common_stop_command(stop_command: NodeCommand) -> str:

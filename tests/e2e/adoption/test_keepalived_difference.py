@@ -122,7 +122,7 @@ class Pair:
                 text = template.format(node=node, peer=address, priority=priority, timeout=timeout, vip=VIP)
                 mode = 755 if text.startswith("#!") else 644
                 cluster.machine(node).run("sh", "-ec", f"cat >{path}; chmod {mode} {path}", feed=text)
-            self.run(node, "systemctl enable --now cache keepalived; sync -f /etc")
+            self.run(node, "systemctl enable --now cache keepalived")
 
     def run(self, node: str, script: str) -> str:
         return self.cluster.machine(node).run("sh", "-c", script)
@@ -244,6 +244,20 @@ def test_stopped_group_runs_nowhere_and_keeps_its_data(pair: Pair) -> None:
     pair.cluster.hasys("stop", "web")
     pair.expect(n1=BACKUP, n2=BACKUP)
     pair.cluster.hasys("start", "web")
+    pair.expect(n1=MASTER, n2=BACKUP)
+    pair.revert()
+
+
+@pytest.mark.parametrize("is_isolated", [False, True])
+def test_node_on_which_hasys_stops_becomes_backup(pair: Pair, is_isolated: bool) -> None:
+    pair.adopt()
+    machine = pair.cluster.machine("n1")
+    if is_isolated:
+        machine.drop()
+    machine.run("systemctl", "stop", "hasys-demo-n1", timeout=TIMEOUT_SECONDS)
+    machine.switch.heal()
+    pair.expect(n1=BACKUP, n2=MASTER)
+    machine.run("systemctl", "start", "hasys-demo-n1", timeout=TIMEOUT_SECONDS)
     pair.expect(n1=MASTER, n2=BACKUP)
     pair.revert()
 

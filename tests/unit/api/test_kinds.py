@@ -52,7 +52,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # A Command with a standby script also acts on the nodes that do not run its group.
     "Command": (
         "reconciler/role_follower.py", "resources/role_scripts.py", "resources/registry.py",
-        "api/schema/farm_expansion.py",
+        "api/schema/farm_expansion.py", "node/shutdown_demotion.py",
         # 'hasys protect' proposes a command that routes UDP replies.
         "cli/commands/protect/proposal.py",
     ),
