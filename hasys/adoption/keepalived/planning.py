@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import json
+import zlib
+from base64 import b85decode, b85encode
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
@@ -30,6 +32,7 @@ from hasys.model.errors import Refused
 from hasys.model.failure_reason_extraction import best_error_line
 
 _DEFAULT_PRIORITY = 100
+_MAX_OUTPUT_CHARS = 4000
 _UNSUPPORTED_SETTINGS = frozenset(
     {
         *("use_vmac", "use_vmac_addr", "use_ipvlan", "no_accept", "net_namespace", "virtual_server"),
@@ -70,8 +73,13 @@ class NodeState:
 def describe_node(config: str, unit: str) -> str:
     """Return the :class:`NodeState` of this node as JSON, which is ``null`` if keepalived is not running."""
     installation = find_running_installation(_unit_name(unit), config)
-    state = None if installation is None else asdict(read_node_state(installation, local_addresses()))
-    return json.dumps(state, separators=(",", ":"))
+    return "null" if installation is None else encode_state(read_node_state(installation, local_addresses()))
+
+
+def encode_state(state: NodeState) -> str:
+    """Return a JSON object, or a JSON string with the compressed object if that would exceed a command's output."""
+    text = json.dumps(asdict(state), separators=(",", ":"))
+    return text if len(text) < _MAX_OUTPUT_CHARS else json.dumps(b85encode(zlib.compress(text.encode())).decode())
 
 
 def read_node_state(installation: Installation, present: set[str]) -> NodeState:
@@ -160,6 +168,8 @@ def _fetch_node_state(inspection: Inspection, member: str) -> NodeState | None:
         raise Refused(concat(member, ": ", best_error_line(output))) from None
     if raw is None:
         return None
+    if isinstance(raw, str):
+        raw = json.loads(zlib.decompress(b85decode(raw)))
     if "behaviors" not in raw:
         raise Refused(
             msg(

@@ -182,3 +182,10 @@ def test_doctor_warns_about_an_adoption_without_a_comparison(tmp_path: Path) -> 
     assert len(list(check_groups([group, pb.Group()]))) == 1
     group.status.adoption.settings.update(plan_for(tmp_path, {"n1": instance(), "n2": instance()}).settings)
     assert list(check_groups([group])) == []
+
+
+def test_state_with_many_instances_fits_into_the_output_of_a_command(tmp_path: Path) -> None:
+    text = "".join(instance(f"web{n}", address=f"192.0.2.{n}", more="notify /bin/echo") for n in range(1, 101))
+    state = planning.read_node_state(install(tmp_path, "n2", text), set())
+    inspection = Inspection("n1", {}, {}, lambda node, command: (0, planning.encode_state(state)[-4096:]))
+    assert planning._fetch_node_state(inspection, "n2") == state
