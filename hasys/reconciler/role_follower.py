@@ -15,6 +15,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import Link
 from hasys.model.adoption import AdoptionPhase
@@ -51,7 +52,7 @@ class RoleDependencies:
     has_failed_monitor: Callable[[str], bool | None]
     """Returns whether a monitor rules this node out for a group, or None if that is not known yet."""
     record_event: Callable[[str, Ref, int, str], None]
-    on_problem_change: Callable[[], None]
+    on_problem_change: Callable[[], object]
 
 
 @dataclass(slots=True)
@@ -78,6 +79,7 @@ class RoleFollower:
         stored = self._deps.cache.groups.get(group)
         for command in self._find_commands(group).values():
             scripts = self.get_scripts(command)
+            scripts.failback_delay = seconds(stored.spec.failover.failback.quiet) if stored is not None else 0.0
             if stored is not None and adoption_phase(stored) is AdoptionPhase.TAKING_OVER:
                 is_holder = stored.status.adoption.holders.get(group) == self._deps.node
                 scripts.assume(Role.ACTIVE if is_holder else Role.STANDBY)

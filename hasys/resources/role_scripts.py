@@ -31,6 +31,8 @@ DIRECTORY = ".roles"
 RETRY_SECONDS = 10.0
 SETTLE_SECONDS = 3.0
 """The time that a returning node spends as a Standby before it is offered the group. A VRRP BACKUP waits as long."""
+MAX_FAILBACK_DELAY_SECONDS = 60.0
+"""The limit of the group's failback delay that is added, because the group is not redundant in that time."""
 
 
 class Role(StrEnum):
@@ -66,6 +68,7 @@ class RoleScripts:
     ) -> None:
         """Continue from the recorded role. The scripts run in ``paths.cgroup``, which no fence may cover."""
         self.spec = command.spec
+        self.failback_delay = 0.0
         self._paths, self._tasks = paths, tasks
         self._wait_for_boot, self._on_error = wait_for_boot, on_error
         self._uid = command.metadata.uid
@@ -91,7 +94,7 @@ class RoleScripts:
         if self._needs_retry:
             return self._record.error
         if self.role is not Role.ACTIVE and anyio.current_time() < self._ready_at:
-            return msg("command.standby_pending", "the standby command has not completed yet")
+            return msg("command.standby_pending", "waiting for the standby command to take effect")
         return ""
 
     @property
@@ -179,7 +182,8 @@ class RoleScripts:
         previous, self._record.error = self._record.error, error
         self._retry_at = anyio.current_time() + RETRY_SECONDS
         if self.role is Role.STANDBY:
-            self._ready_at = min(self._ready_at, anyio.current_time() + SETTLE_SECONDS)
+            delay = SETTLE_SECONDS + min(self.failback_delay, MAX_FAILBACK_DELAY_SECONDS)
+            self._ready_at = min(self._ready_at, anyio.current_time() + delay)
         self._save()
         if error and error != previous:
             self._on_error(error)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -117,7 +118,15 @@ class PriorityTranslator:
             self._settings.consume_last(instance, "preempt")
             quiet = quiet or delay
             no_preempt = self._settings.consume_last(instance, "nopreempt") is not None or no_preempt
-        return "" if no_preempt else quiet or "1s"  # keepalived preempts by default.
+        # A BACKUP waits for up to four advertisements. A Standby already waits as long as with the default of 1 s.
+        extra = 4 * max(0.0, *(_read_advert_interval(instance) - 1 for instance in instances))
+        return "" if no_preempt else f"{float(quiet[:-1] or 1) + extra:g}s"
+
+
+def _read_advert_interval(instance: ConfigEntry) -> float:
+    """Return the interval. It remains reported as not translated, because it also sets the failure detection."""
+    values = [word for entry in instance.children if entry.name == "advert_int" for word in entry.words[1:2]]
+    return float(values[-1]) if values and re.fullmatch(r"\d{1,3}(\.\d{1,3})?", values[-1], re.ASCII) else 1.0
 
 
 def _host_specific_priority(settings: SettingTracker, instance: ConfigEntry, own_priority: int) -> int | None:

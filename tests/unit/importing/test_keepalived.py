@@ -639,3 +639,8 @@ def test_weighted_script_moves_a_sync_group_only_if_weights_are_enabled(setting:
         "track_script { up }", before + f"vrrp_sync_group G {{ group {{ VI_1\nother }}\n{setting} }}"
     )
     assert specs(result)["Monitor/up"]["action"] == action
+
+
+@pytest.mark.parametrize(("body", "quiet"), [("advert_int 3", "9s"), ("advert_int 2\npreempt_delay 10", "14s")])
+def test_slow_advertisements_delay_the_failback(body: str, quiet: str) -> None:
+    assert specs(import_instance(body))["Group/vi-1"]["failover"] == {"failback": {"quiet": quiet}}

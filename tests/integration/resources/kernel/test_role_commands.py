@@ -142,6 +142,12 @@ async def test_fault_runs_after_the_release_and_standby_when_it_ends(node: Node,
         assert (await node.take_calls(), follower.problems) == (["standby"], {})
 
 
+async def test_failback_delay_counts_from_the_end_of_standby(node: Node) -> None:
+    node.groups["web"].spec.failover.failback.quiet.FromSeconds(600)
+    async with node.agent() as follower:
+        assert (await node.take_calls(), list(follower.problems)) == (["standby"], ["web"])
+
+
 async def test_deleted_group_is_demoted(node: Node) -> None:
     async with node.agent() as follower:
         await node.start_group(follower)
