@@ -44,8 +44,15 @@ if TYPE_CHECKING:
 class CommandDriver(Driver):
     """The driver of a Command resource."""
 
-    def __init__(self, context: DriverContext, spec: objects_pb2.CommandSpec, paths: ServicePaths) -> None:
+    def __init__(
+        self,
+        context: DriverContext,
+        spec: objects_pb2.CommandSpec,
+        paths: ServicePaths,
+        get_scripts: Callable[[], RoleScripts] | None = None,
+    ) -> None:
         super().__init__(context)
+        self._get_scripts = get_scripts
         self._spec = spec
         standby = spec.standby if spec.HasField("standby") else None
         commands = objects_pb2.CommandSpec(run=spec.run, undo=spec.undo, standby=standby)
@@ -67,6 +74,9 @@ class CommandDriver(Driver):
             self._paths.save_record(command=record.get("command"))
 
     async def run(self) -> None:
+        if self._get_scripts is not None:
+            await self._activate(self._get_scripts())
+            return
         if self.context.is_adopting():  # The other manager has run the command.
             self._paths.save_record(command="done")
         elif not await self.adopt():
@@ -129,25 +139,12 @@ class CommandDriver(Driver):
         self.set_state(failure_state, message, exit_code=result.code, output=output_tail)
         return result
 
-
-class RoleCommandDriver(CommandDriver):
-    """The driver of a Command that has ``standby``. That script runs after the whole group has stopped."""
-
-    def __init__(
-        self,
-        context: DriverContext,
-        spec: objects_pb2.CommandSpec,
-        paths: ServicePaths,
-        get_scripts: Callable[[], RoleScripts],
-    ) -> None:
-        super().__init__(context, spec, paths)
-        self._get_scripts = get_scripts
-
-    async def run(self) -> None:
+    async def _activate(self, scripts: RoleScripts) -> None:
+        """Start a Command that has ``standby``. That script runs later, after the whole group has stopped."""
         error = ""
         if not await self.adopt():
             self.set_state(State.STARTING)
-            error = await self._get_scripts().activate(self._paths, self.context.wait_for_permit)
+            error = await scripts.activate(self._paths, self.context.wait_for_permit)
             if error and self._spec.on_start_failure != objects_pb2.Continue:
                 self.set_state(State.FAILED, error)
                 return
@@ -160,7 +157,7 @@ class RoleCommandDriver(CommandDriver):
 def _create_driver(resource: objects_pb2.CommandStep, context: DriverContext, factory: DriverFactory) -> Driver:
     paths = factory.build_service_paths(context)
     if resource.spec.HasField("standby") and factory.get_role_scripts is not None:
-        return RoleCommandDriver(context, resource.spec, paths, partial(factory.get_role_scripts, resource))
+        return CommandDriver(context, resource.spec, paths, partial(factory.get_role_scripts, resource))
     return CommandDriver(context, resource.spec, paths)
 
 

@@ -18,7 +18,7 @@ from hasys.reconciler import role_follower
 from hasys.reconciler.role_follower import RoleDependencies, RoleFollower
 from hasys.resources import role_scripts
 from hasys.resources.application.cgroup import KEPT_DIR, Cgroup
-from hasys.resources.command import RoleCommandDriver
+from hasys.resources.command import CommandDriver
 from hasys.resources.driver import State
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -80,10 +80,10 @@ class Node(DriverHarness):
             yield follower
             tasks.cancel_scope.cancel()
 
-    async def start_group(self, follower: RoleFollower) -> RoleCommandDriver:
+    async def start_group(self, follower: RoleFollower) -> CommandDriver:
         self.epoch += 1
         context, paths = self.driver_context(self.epoch)
-        driver = RoleCommandDriver(context, self.command.spec, paths, lambda: follower.get_scripts(self.command))
+        driver = CommandDriver(context, self.command.spec, paths, lambda: follower.get_scripts(self.command))
         async with running(driver):
             return driver
 
