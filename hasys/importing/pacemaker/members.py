@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
+from hasys.api.schema.kinds.ocf_resource import explain_unsupported_promotion
 from hasys.importing.pacemaker.location import LocationEvaluator, Placement, is_sensor
 from hasys.importing.pacemaker.model import Configuration, Node, Resource
 from hasys.importing.pacemaker.report import PacemakerImport, Severity, Unsupported
@@ -30,6 +31,7 @@ _NEED_PACEMAKER = frozenset(
      "openstack-info", "lxd-info", "machine-info", "ganesha_grace", "ganesha_mon", "NovaEvacuate"}
 )  # fmt: skip
 """The OCF agents that are useless, or cannot work, without Corosync or the daemons of Pacemaker."""
+_KNOWN_PROMOTABLE_AGENTS = ("Stateful", "drbd", "mariadb", "redis")
 _CLUSTER_FILE_SYSTEMS = ("gfs2", "ocfs2")
 _SHAREABLE_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smbfs", "glusterfs", "ceph", "lustre", "tmpfs", "none", "overlay")
 """The types that several nodes can mount at once without a lock manager."""
@@ -140,6 +142,14 @@ def build_member(
         mode = Mode.SINGLE
         text = msg("pacemaker_import.confined_clone", "a colocation limits the clone to one node, so it is not a farm")
         report.record_behavior_difference(text, primitive.lineage()[-1].line)
+    if mode is Mode.PROMOTABLE and primitive.type not in _KNOWN_PROMOTABLE_AGENTS:
+        text = msg(
+            "pacemaker_import.untested_promotable",
+            "promotion with {agent} is not tested with hasys; try a failover on a test cluster before you stop "
+            "Pacemaker",
+            agent=primitive.agent,
+        )
+        report.record_behavior_difference(text, primitive.line)
     translation = translate_primitive(
         config, primitive, is_promotable=mode is Mode.PROMOTABLE, in_farm=mode is Mode.CLONED
     )
@@ -159,7 +169,7 @@ def _check_agent(config: Configuration, primitive: Resource) -> None:
         raise Unsupported(msg("pacemaker_import.undefined", "is used, but has no valid definition in the file"))
     if primitive.tag == "bundle":
         raise Unsupported(msg("pacemaker_import.bundle", "hasys has no bundles; run the container with its OCF agent"))
-    if reason := config.obstacles.get(primitive):
+    if reason := config.obstacles.get(primitive) or explain_unsupported_promotion(primitive.agent):
         raise Unsupported(reason)
     file_system = setting.value if (setting := primitive.parameters.pairs.get("fstype")) else ""
     is_guest = config.meta(primitive, "remote-node") is not None

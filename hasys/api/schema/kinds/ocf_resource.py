@@ -61,6 +61,17 @@ def is_process_agent(agent: str) -> bool:
     return is_standard_agent(agent, PROCESS_AGENTS)
 
 
+def explain_unsupported_promotion(agent: str) -> str:
+    """Return why a promotable agent cannot work with hasys, or "" if no reason is known."""
+    # PAF recognizes a switchover and a crash by the other actions of Pacemaker's transition, and skips checks without.
+    if agent.rpartition(":")[2] != "pgsqlms":
+        return ""
+    return msg(
+        "promotable.paf_unsupported",
+        "PAF (pgsqlms) works only with Pacemaker; use a PostgreSQL resource instead (see 'hasys docs postgresql')",
+    )
+
+
 def find_mount(spec: pb.OcfResourceSpec) -> Mount | None:
     """Return the mount of a Filesystem resource if the guard can unmount it, or None."""
     device, point = spec.parameters.get("device", ""), spec.parameters.get("directory", "").rstrip("/")
@@ -108,6 +119,8 @@ def _needs_node_fencing(resource: pb.OcfResource) -> bool:
 def _find_notes(resource: pb.OcfResource, group: pb.Group | None) -> Iterator[str]:
     if is_standard_agent(resource.spec.agent, ADDRESS_AGENTS):
         yield msg("ocf.prefer_virtual_ip", "use a VirtualIP instead, whose address the kernel blocks on a lost node")
+    if reason := explain_unsupported_promotion(resource.spec.agent):
+        yield reason
     is_mysql = resource.spec.promotable and is_standard_agent(resource.spec.agent, ("mariadb", "mysql"))
     if is_mysql and resource.spec.parameters.get("binary", "mysqld_safe").endswith("_safe"):
         yield msg(

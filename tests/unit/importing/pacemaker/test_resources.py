@@ -268,6 +268,14 @@ def test_label_in_the_interface_of_an_address_is_reported() -> None:
     assert omitted(result, Severity.SETTING) == {"a nic": "address_label"}
 
 
+def test_paf_is_refused_and_other_untested_promotable_agents_are_named() -> None:
+    result = crm("primitive a pgsqlms\nms m a meta notify=true", "z")
+    assert groups(result) == {"z": {"z"}}
+    assert omitted(result).keys() == {"a"}
+    assert "untested_promotable" in codes(crm("primitive a pgsql\nms m a").notes)
+    assert "untested_promotable" not in codes(crm("primitive a redis\nms m a").notes)
+
+
 def test_promotable_resource_on_two_nodes_is_said_to_need_a_witness() -> None:
     text = "primitive a redis\nms m a"
     assert "promotable_witness" in codes(pacemaker.translate(text, ["n1", "n2"]).notes)
