@@ -188,7 +188,8 @@ class PromotableDriver(Driver):
         if service.local.is_fenceable and (service.has_lost_processes or not service.local.is_running):
             await self.stop(force=True)
         await self._wait_until_eligible_and_running()
-        if not self._is_forced and not service.local.is_fenceable:
+        is_forced = self._is_forced
+        if not is_forced and not service.local.is_fenceable:
             await self._wait_until_applied()
             await self._wait_for_approval()
         async with instance.control:
@@ -197,6 +198,8 @@ class PromotableDriver(Driver):
             self._paths.save_record()
             await service.set_fenceable(is_fenceable=True)
             instance.follower.set_obstacle("")
+        if is_forced:
+            await instance.follower.give_up_backlog()
         result = await service.run("promote")
         if result.code != ExitCode.SUCCESS or (result := await service.monitor()).code not in PROMOTED_CODES:
             raise TemporaryError(result.cause)

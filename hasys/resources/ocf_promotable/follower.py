@@ -187,8 +187,16 @@ class Follower:
         if self._is_mysql:
             with suppress(HasysError):
                 if obstacle:
-                    await (await self._client()).kill_replication()
+                    await self.give_up_backlog()
                 await self._service.notify(demotion)
+
+    async def give_up_backlog(self) -> None:
+        """Keep an unapplied relay log from blocking a promotion that an operator has forced."""
+        if self._is_mysql:
+            with suppress(HasysError):
+                client = await self._client()
+                if (await client.read_status()).has_backlog:
+                    await client.kill_replication()
 
     async def _notify(self, demotion: pb.PromotionNotification) -> str:
         result = await self._service.notify(demotion)
@@ -214,6 +222,8 @@ class Follower:
         if peers := self._find_peers():
             if self.fault and status.uses_gtids:
                 await self._yield_to_complete_peer(client, status, peers)
+            if self.fault and self._is_beyond_repair(status):
+                await self._state.change(self._yield_to_last_primary)
         elif self._is_beyond_repair(status):
             self.set_obstacle(obstacle, is_final=True)
             await self._withdraw(lambda: not self._find_peers())
@@ -229,6 +239,13 @@ class Follower:
                 if not mysql.count_missing(await client.read_position(peer, status), self._service.local.received):
                     complete.add(peer)
         await self._withdraw(lambda: bool(complete.intersection(self._find_peers())))
+
+    def _yield_to_last_primary(self, state: pb.Promotion) -> None:
+        """Rule out all Standbys once the last primary is back, because each may lack what this one acknowledged."""
+        record, group = self._state.record, self._services.get_group(self._service.resource)
+        if self._may_succeed and record.primary in (record.current | record.restarted) - group.lost_nodes:
+            for node in record.current - {record.primary}:
+                mark_outdated(node)(state)
 
     async def _withdraw(self, is_safe: Callable[[], bool]) -> None:
         def withdraw(state: pb.Promotion) -> None:

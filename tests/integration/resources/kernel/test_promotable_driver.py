@@ -402,6 +402,9 @@ class MariaDB:
     async def read_status(self) -> mysql.ReplicaStatus:
         return mysql.ReplicaStatus(dict(self.replica))
 
+    async def kill_replication(self) -> None:
+        self.replica["Slave_SQL_Running"] = "No"
+
     async def read_position(self, host: str, replica: mysql.ReplicaStatus) -> str:
         self.primary_queries += 1
         if self.primary is None:
@@ -450,6 +453,38 @@ async def test_mariadb_is_promoted_only_with_its_relay_log_applied(
         else:
             await n2.promote()
         assert bool(cluster.read_log("n2/attempts")) == n2.is_promoted == (not code)
+
+
+async def test_standbys_with_the_same_error_give_way_when_the_last_primary_returns(
+    tmp_path: Path, mariadb: MariaDB, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(follower, "GRACE_SECONDS", 0)
+    async with start_cluster(tmp_path, agent=MARIADB, nodes=("n1", "n2", "n3")) as cluster:
+        n1, n2, _ = cluster.nodes
+        await n1.promote()
+        await n1.lose()
+        mariadb.replica |= {"Gtid_IO_Pos": "0-1-9", "Slave_SQL_Running": "No", "Last_SQL_Errno": "1062"}
+        async with running(driver := n2.assign()):
+            await cluster.until(lambda: has_message(driver.condition.message, "promotable.apply_error"))
+        assert n2.instance.state.record.current == {"n2", "n3"}
+        cluster.group = replace(cluster.group, lost_nodes=frozenset())
+        await cluster.until(lambda: not n2.instance.state.record.find_obstacle("n1"))
+
+
+async def test_forced_promotion_ends_the_replication_of_a_mariadb_that_was_ruled_out(
+    tmp_path: Path, mariadb: MariaDB
+) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        await n1.promote()
+        await n1.lose()
+        mariadb.replica |= {"Gtid_IO_Pos": "0-1-9", "Slave_SQL_Running": "No", "Last_SQL_Errno": "1062"}
+        async with running(n2.assign()):
+            await cluster.until(lambda: not n2.instance.state.record.current)
+        mariadb.replica["Slave_SQL_Running"] = "Yes"
+        cluster.group = replace(cluster.group, loss_accepted_epoch=cluster.epoch + 1)
+        await n2.promote()
+        assert mariadb.replica["Slave_SQL_Running"] == "No"
 
 
 async def test_restarted_mariadb_is_current_only_once_it_has_caught_up(tmp_path: Path, mariadb: MariaDB) -> None:
