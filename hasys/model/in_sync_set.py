@@ -21,6 +21,8 @@ from typing import TypeAlias
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 
+NO_TIMELINE = "own"
+"""The timeline in the name of a backup directory whose files were never part of a replica."""
 OFFLINE_GENERATION_STEP = 64
 """The generation increment of a change made without the store.
 

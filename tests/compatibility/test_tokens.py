@@ -16,7 +16,6 @@ from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema.errors import NO_ROLE, REASON
 from hasys.cli.lazy_group import _exit
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
-from hasys.directories.protocol.resync_receiver import NO_TIMELINE
 from hasys.directories.storage.file_access_by_id import DISK_ERROR_PREFIX
 from hasys.guard import restored_ruleset_detection
 from hasys.guard.watchdog import WatchdogManager
@@ -26,7 +25,7 @@ from hasys.manager.notifications.outbox import SILENCED
 from hasys.manager.notifications.recommended_actions import fill_placeholders
 from hasys.manager.outages.tracker import NOT_OBSERVED
 from hasys.model import compat, drbd_volume_config, message_codes
-from hasys.model.in_sync_set import RESYNCING
+from hasys.model.in_sync_set import NO_TIMELINE, RESYNCING
 from hasys.model.mount_table import PROCESSES_LINE
 from hasys.model.network_faults import LARGE_PACKETS_LOST, LostTraffic, PathFault
 from hasys.model.operation_requests import COMMAND_FILE_REASON

@@ -56,13 +56,12 @@ from hasys.directories.protocol.storage_interfaces import (
     ObjectStore,
 )
 from hasys.model.coded_messages import msg
+from hasys.model.in_sync_set import NO_TIMELINE
 
 BACKUP_PREFIX = b"kept "
 """The name prefix of staged objects that are preserved. A resync that follows an interruption must not restore them."""
 DISCARD_BATCH_SIZE = 1000
 """The maximum number of staged objects that are deleted at once."""
-NO_TIMELINE = "own"
-"""The timeline in the name of a backup directory whose files were never part of a replica."""
 MAX_RESTORED_DEPTH = 256
 """A preserved object gets its original path back only if that path has at most this many components."""
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from hasys.api.schema.prose_fields import get_prose, set_prose
-from hasys.directories.protocol.resync_receiver import NO_TIMELINE
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons as observed
 from hasys.manager.notifications.alert_conditions import DOWN_ALERT_SECONDS, GROUP_START_SECONDS
@@ -25,10 +24,13 @@ from hasys.manager.notifications.planned_work import LIMIT_SECONDS, SETTLE_SECON
 from hasys.manager.outages.tracker import GroupState, Reachability, is_serving
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity, format_message
+from hasys.model.in_sync_set import NO_TIMELINE
 from hasys.model.placement_records import NodeState
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
+RESYNC_SECONDS = 1800.0
+"""The limit for any copy but the first. A group that was redundant before must not stay unprotected in silence."""
 ALL_CLEAR_WAIT_SECONDS = 600.0
 """The return of a node waits at most this long for its groups to become redundant."""
 
@@ -82,7 +84,8 @@ class ClusterIncidents:
         if not (item.work or item.deferred):
             return
         if self._replica_states(item) & _COPYING_STATES:
-            item.work.setdefault(Work.COPY, self._now + LIMIT_SECONDS[Work.COPY])
+            limit = LIMIT_SECONDS[Work.COPY] if Work.CREATION in item.work else RESYNC_SECONDS
+            item.work.setdefault(Work.COPY, self._now + limit)
         elif Work.COPY in item.work:
             item.work[Work.COPY] = min(item.work[Work.COPY], self._now + SETTLE_SECONDS)
 
@@ -136,7 +139,7 @@ class ClusterIncidents:
         reason, node = event.reason, self._nodes.get(event.node)
         is_ending = self._is_in_outage() and not self._cluster.outages.is_quorum_lost
         recovery = self._whole.work.get(Work.RECOVERY)
-        if reason in ("NodeLost", "NodeNotReady", *_PATH_FAULTS, *REDUNDANCY_PROBLEMS):
+        if reason in (*_NODE_FAULTS, *_PATH_FAULTS, *REDUNDANCY_PROBLEMS):
             return is_ending
         if reason == "FailoverStarted":  # the manager may merely have been cut off, unless it saw the group down
             return item.has_alerted(observed.GROUP_DOWN) and is_ending
@@ -210,6 +213,8 @@ class ClusterIncidents:
             return False
         if (view := self._view(item)).name and not (view.stopped or is_serving(view)):
             return True
+        if cleared == {"PartnerDropped"} and self._replica_states(item) - _IN_SYNC_STATES - {"Following"}:
+            return True  # the event does not identify its replica, and another one is still out of sync
         awaits_redundancy = any(
             other.deferred.keys() & other.alerted.keys() and not self._faulty_nodes_of(other)
             for other in self._aggregators

@@ -46,7 +46,7 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
     "MonitorRecovered": ("MonitorFailed",),
     "RedundancyBack": REDUNDANCY_PROBLEMS,
     "PartnerJoined": ("PartnerDropped",),
-    "InstanceJoined": ("InstanceDropped", "InstanceFailed"),
+    "InstanceJoined": ("InstanceDropped",),
     "BackupCompleted": ("BackupFailed", "BackupOverdue"),
     "WalArchiveResumed": ("WalArchiveFailing",),
     "NameWritten": ("NameNotWritten",),
@@ -65,6 +65,8 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
 """For each event reason, the reasons of the problems that such an event resolves."""
 PROBLEM_REASONS = frozenset(reason for ended in RESOLVES.values() for reason in ended)
 """The reasons that describe a problem, which lasts until another event resolves it."""
+_PEER_REASONS = ("ServerLeftOut", "ServerTakenIn", "InstanceDropped")
+"""The cause of these events begins with the server or node that they concern, which is one of several."""
 _GROUP_WIDE_REASONS = ("GroupRunning", "GroupStopped", "RedundancyBack")
 """These reasons resolve the problems of every resource and monitor of the group."""
 
@@ -132,7 +134,7 @@ class IncidentAggregator:
             key
             for key in self.troubles
             if (reason := problem_reason(key)) in reasons
-            and (event.reason in _GROUP_WIDE_REASONS or key == problem_key(event, reason))
+            and (event.reason in _GROUP_WIDE_REASONS or _keys_overlap(key, problem_key(event, reason)))
         ]
 
     def mark_expected(self, event: objects.Event) -> None:
@@ -293,7 +295,11 @@ def problem_key(event: objects.Event, reason: str = "") -> str:
     """Return the key in ``IncidentAggregator.troubles`` for the event's object and a reason, by default the event's
     own.
     """
-    return f"{reason or event.reason} {event.regarding.kind}/{event.regarding.name}"
+    key = f"{reason or event.reason} {event.regarding.kind}/{event.regarding.name}"
+    peer = event.cause.partition(": ")[0]
+    if event.reason in _PEER_REASONS and not {" ", "/"}.intersection(peer):  # an older agent gives only the error
+        return f"{key} {peer}"
+    return f"{key} {event.node}" if event.reason == "InstanceJoined" else key
 
 
 def problem_reason(key: str) -> str:
@@ -301,8 +307,14 @@ def problem_reason(key: str) -> str:
     return key.partition(" ")[0]
 
 
+def _keys_overlap(first: str, second: str) -> bool:
+    """Return whether two problem keys are equal, apart from a server or node that only one of them names."""
+    return all(one == other for one, other in zip(first.split(), second.split(), strict=False))
+
+
 def _repeat_key(event: objects.Event) -> str:
-    return f"{problem_key(event)} {event.node}"
+    replica = event.cause.partition(": ")[0] if event.reason == "PartnerDropped" else ""
+    return f"{problem_key(event)} {event.node} {replica}"
 
 
 def worst_event_severity(incident: pb.Incident) -> str:

@@ -20,6 +20,8 @@ class Work(StrEnum):
     """A hasys command has just run one of its steps on the node."""
     CHANGE = "change"
     """An operator has just changed something."""
+    CREATION = "creation"
+    """The group or one of its resources was just created, so a copy may be the first one."""
     COPY = "copy"
     """A replica receives its data after other work."""
     RECOVERY = "recovery"
@@ -28,7 +30,7 @@ class Work(StrEnum):
 
 SETTLE_SECONDS = 120.0
 LIMIT_SECONDS = {
-    **dict.fromkeys((Work.STEP, Work.CHANGE, Work.RECOVERY), SETTLE_SECONDS),
+    **dict.fromkeys((Work.STEP, Work.CHANGE, Work.CREATION, Work.RECOVERY), SETTLE_SECONDS),
     **dict.fromkeys((Work.SHUTDOWN, Work.ABSENCE), 900.0),
     **dict.fromkeys((Work.DRAIN, Work.MAINTENANCE), 3600.0),
     Work.COPY: 86400.0,
@@ -48,6 +50,8 @@ def update_work(work: dict[str, float], event: objects.Event, now: float) -> Non
         work.pop(kind, None)
     if begun is not None:
         begin_work(work, begun, now)
+    if event.reason == "ObjectCreated":
+        begin_work(work, Work.CREATION, now)
 
 
 def expire_work(work: dict[str, float], now: float) -> None:

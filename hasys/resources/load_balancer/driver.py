@@ -18,7 +18,7 @@ import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.config import endpoint
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
@@ -260,7 +260,9 @@ class LoadBalancerDriver(Driver):
             self._report_server_health()
             return
         await self._reconcile()
-        self.context.record_event("ServerLeftOut" if problem else "ServerTakenIn", problem or endpoint(*backend))
+        server = endpoint(*backend)  # The manager pairs the two events by the server at the start of their cause.
+        cause = problem if problem.startswith(f"{server}: ") else concat(server, ": ", problem)
+        self.context.record_event("ServerLeftOut" if problem else "ServerTakenIn", cause if problem else server)
 
     def _report_server_health(self) -> None:
         problems = sorted(problem for problem in self._unhealthy.values() if problem)

@@ -131,7 +131,7 @@ async def test_unhealthy_server_gets_no_clients_until_it_recovers(node: FakeNode
         node.down.clear()
         await anyio.sleep(2)
         assert (node.servers, driver.condition.message) == ({SERVER_1: OPEN, SERVER_2: OPEN}, "")
-    assert node.events == [("ServerLeftOut", f"{SERVER_1.address} is down"), ("ServerTakenIn", "192.0.2.81:80")]
+    assert node.events == [("ServerLeftOut", "192.0.2.81:80: 192.0.2.81 is down"), ("ServerTakenIn", "192.0.2.81:80")]
 
 
 async def test_unhealthy_udp_server_is_removed(node: FakeNode) -> None:

@@ -111,6 +111,33 @@ async def test_unrelated_problem_delays_neither_alert_nor_all_clear(
     assert await _titles_after(world, end) == ["[OK]"]
 
 
+async def test_each_server_of_a_load_balancer_has_its_own_alert_and_all_clear(world: NotificationHarness) -> None:
+    for reason, detail in (("ServerLeftOut", ": refused"), ("ServerTakenIn", "")):
+        for server in ("192.0.2.1:80", "192.0.2.2:80"):
+            await world.publish(event(reason, world.now, cause=server + detail))
+            await world.advance(6)
+    assert [message.incidents[0].over for _, message in world.sent] == [False, False, False, True]
+
+
+@pytest.mark.parametrize(("work", "titles"), [("ObjectCreated", []), ("OperationSucceeded", ["[Warning]"])])
+async def test_only_a_first_copy_may_take_hours(world: NotificationHarness, work: str, titles: list[str]) -> None:
+    world.clusters[0].status = status = with_majority()
+    status.groups[0].resources.add().copies.add(state="Joining")
+    await _titles_after(world, work)
+    assert await _titles_after(world, "RedundancyLost") == []
+    await world.advance(7200, 600)
+    assert [subject.split()[0] for subject in world.take_subjects()] == titles
+
+
+async def test_late_report_of_a_silent_peer_does_not_spoil_the_all_clear(world: NotificationHarness) -> None:
+    world.clusters[0].status = without_majority("n1", held=True, policy="safe")
+    await world.advance(10)
+    world.take_subjects()
+    world.clusters[0].status = with_majority(term=2, policy="safe")
+    await world.publish(event("InterfaceLost", world.now))
+    assert await _titles_after(world, "InterfaceBack", 20) == ["[OK]"]
+
+
 async def test_flapping_problem_keeps_one_alert_open_until_it_is_stable(world: NotificationHarness) -> None:
     titles = []
     for reason in ("MonitorFailed", "MonitorRecovered") * 10:
