@@ -27,6 +27,8 @@ _OPERATION_LEVELS = {
 
 ROLE_COMMANDS = 28
 """A Command can have ``standby`` and ``fault``, and a monitor can have ``tracking``."""
+POSTGRESQL_COPIES = 28
+"""A database can have ``backup.readOnly``, and a running primary has a start lock instead of ``standby.signal``."""
 TAKEOVER_READINESS = 27
 """Keep-alives can report which groups the guard of a two-node cluster is ready to take over."""
 MIGRATION_LEVEL = 26

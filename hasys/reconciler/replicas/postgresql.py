@@ -409,6 +409,7 @@ class ManagedReplica(ReplicaRecordClient):
         paths = ServicePaths(instance, Cgroup(self.cgroup), helpers, context.records, context.outputs)
         replica = await context.open_replica(cluster, paths, self._on_change, self._on_event, lambda: self.spec)
         replica.get_peers = self.peers
+        replica.is_cluster_upgraded = lambda: context.cache.level >= cluster_level.POSTGRESQL_COPIES
         replica.get_pooler_networks = self._find_pooler_networks
         replica.details.on_change = lambda: self._report_status(self.status)
         replica.backups.attach(context.node, self._get_reports, self._get_own_address)

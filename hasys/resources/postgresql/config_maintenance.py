@@ -16,6 +16,7 @@ from typing import NoReturn
 import anyio
 
 from hasys.model.coded_messages import msg
+from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import CONDITIONAL_SETTINGS, ManagedConfig
@@ -58,9 +59,20 @@ async def refresh_primary_config_forever(context: ReplicaContext) -> NoReturn:
         session = Session(context.cluster)
         try:
             with suppress(QueryFailed):  # Other tasks decide whether the server has failed.
+                uses_start_lock = context.settings.keeps_role_out_of_backups()  # The settings must change first.
                 await refresh_config(context, session)
+                if uses_start_lock:
+                    await _replace_standby_signal(context)
         finally:
             session.close()
+
+
+async def _replace_standby_signal(context: ReplicaContext) -> None:
+    """Convert a primary that Patroni or an earlier version has promoted, and renew a lock that someone has removed."""
+    try:
+        await context.cluster.threads.run(control_data.replace_standby_signal, context.cluster)
+    except OSError as e:  # The next call retries.
+        log.warning("cannot lock the start of %s: %s", context.cluster.name, e)
 
 
 async def refresh_standby_config(context: ReplicaContext) -> None:

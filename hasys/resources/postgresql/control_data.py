@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import stat
 import subprocess
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, replace
@@ -25,6 +26,7 @@ PLACEHOLDER_REASON = "not used here"
 """The reason that is written to a history file which only reserves a timeline number."""
 FIRST_USER_OID = 16384
 """Every object that is created after ``initdb`` has at least this OID."""
+_OPTIONS_FILE = "postmaster.opts"
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 
 
@@ -194,12 +196,62 @@ def _marker_path(cluster: PostgresCluster) -> Path:
 def write_standby_signal(cluster: PostgresCluster) -> None:
     """Make sure that the next start of this data directory, by anyone, results in a standby."""
     write_file(cluster.data / "standby.signal", "", cluster.user)
+    _unlock_start(cluster)
 
 
 def remove_signal_files(cluster: PostgresCluster) -> None:
     """Let the data start as a primary. ``pg_rewind`` needs single-user recovery, which a standby cannot do."""
     for name in ("standby.signal", "recovery.signal"):
         (cluster.data / name).unlink(missing_ok=True)
+    _unlock_start(cluster)
+
+
+def lock_start(cluster: PostgresCluster) -> None:
+    """Durably make the next start of a running server fail, until :func:`replace_start_lock` is called.
+
+    A former primary must not open for writing if someone starts it by hand. ``standby.signal`` prevents that, but every
+    base backup would inherit the file. Backup tools skip ``postmaster.opts``, and a postmaster that cannot rewrite that
+    file exits before it touches the data.
+    """
+    if not _is_start_locked(cluster):
+        if not (cluster.data / _OPTIONS_FILE).exists():
+            write_file(cluster.data / _OPTIONS_FILE, "", cluster.user)
+        _set_options_writable(cluster, is_writable=False)
+        sync_directory(cluster.data)
+
+
+def replace_standby_signal(cluster: PostgresCluster) -> None:
+    """Protect a running primary with the start lock instead of ``standby.signal``."""
+    lock_start(cluster)
+    (cluster.data / "standby.signal").unlink(missing_ok=True)
+
+
+def replace_start_lock(cluster: PostgresCluster) -> None:
+    """Let a stopped primary start again, but only as a standby. Data without the start lock stays as it is."""
+    if _is_start_locked(cluster):
+        write_standby_signal(cluster)
+
+
+def _is_start_locked(cluster: PostgresCluster) -> bool:
+    try:
+        return not (cluster.data / _OPTIONS_FILE).lstat().st_mode & stat.S_IWUSR
+    except FileNotFoundError:
+        return False
+
+
+def _unlock_start(cluster: PostgresCluster) -> None:
+    if _is_start_locked(cluster):
+        _set_options_writable(cluster, is_writable=True)
+
+
+def _set_options_writable(cluster: PostgresCluster, *, is_writable: bool) -> None:
+    descriptor = os.open(cluster.data / _OPTIONS_FILE, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+    try:
+        mode = stat.S_IMODE(os.fstat(descriptor).st_mode)
+        os.fchmod(descriptor, mode | stat.S_IWUSR if is_writable else mode & ~stat.S_IWUSR)
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def history_files(cluster: PostgresCluster) -> dict[int, Path]:

@@ -60,7 +60,7 @@ def check_unit_options(cluster: PostgresCluster) -> None:
 def _was_shut_down_as_primary(cluster: PostgresCluster) -> bool:
     """Return whether the data comes from a cleanly stopped primary.
 
-    hasys keeps ``standby.signal`` in a primary too, so a cold backup of a primary contains that file.
+    hasys keeps ``standby.signal`` in a stopped primary too, so a cold backup of a primary contains that file.
     """
     control = control_data.read_control(cluster)
     return control is not None and control.is_clean_shutdown and not (cluster.data / "backup_label").exists()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from subprocess import SubprocessError
 
@@ -98,12 +99,15 @@ class PostgresReplica:
         )
         self.get_pooler_networks: Callable[[], Sequence[str]] = tuple
         """Returns the addresses from which poolers connect. They are admitted like the networks of clients."""
+        self.is_cluster_upgraded: Callable[[], bool] = lambda: True
+        """Returns whether no node can return to a version that expects ``standby.signal`` in a primary."""
         settings = ManagedConfig(
             cluster,
             runtime_file,
             lambda: (*get_spec().clients, *self.get_pooler_networks()),
             required=lambda: required_by_spec(get_spec(), cluster),
             node=node,
+            keeps_role_out_of_backups=lambda: self.is_cluster_upgraded(),  # It is set later.
             peer_hosts=lambda: [peer.host for peer in self.get_peers()],
         )
 
@@ -276,6 +280,9 @@ class PostgresReplica:
         else:
             await self._context.config_sharing.publish_before_stop()
             await server.stop(STOP_TIMEOUT_SECONDS)
+            # A cold backup should be able to start. If the disk fails, the lock protects until the next start.
+            with suppress(OSError), anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
+                await server.cluster.threads.run(control_data.replace_start_lock, server.cluster)
         self._context.write_probe.reset()
         self._context.set_state(ReplicaState.STOPPED)
 
@@ -287,6 +294,7 @@ class PostgresReplica:
         """
         context = self._context
         await context.server.kill()  # Unlike stop(), this does not tolerate processes that hang in the kernel.
+        await context.cluster.threads.run(control_data.replace_start_lock, context.cluster)
         await self.restorer.unmanage()
         await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
         await context.cluster.threads.run(unlogged_table_preservation.restore_init_forks, context.cluster)

@@ -62,6 +62,7 @@ _NO_LONGER_FORCED = ("wal_keep_size", "max_slot_wal_keep_size", "wal_sender_time
 _SLOT_SETTINGS = ("hot_standby_feedback", "sync_replication_slots", "synchronized_standby_slots")
 """Settings that hasys needs in one role only, so it does not erase a value that was set with ``ALTER SYSTEM``."""
 _TLS_SETTINGS = ("ssl", "ssl_cert_file", "ssl_key_file")
+_TLS_FILES = ("hasys.crt", "hasys.key")
 DEFAULT_WAL_SENDERS = 10
 """PostgreSQL's default number of WAL senders. A clone uses two of them."""
 SYNCFS_VERSION, SYNCFS_KERNEL = 14, (5, 8)
@@ -84,6 +85,9 @@ RELOADABLE_RESTORE_COMMAND_VERSION = 14
 """The first PostgreSQL version in which restore_command can change without a restart."""
 NO_TRIGGER_FILE_VERSION = 16
 """The first PostgreSQL version without promote_trigger_file."""
+ROLE_FILE_NAME = "pgsql_tmp.hasys"
+"""The name of :attr:`ManagedConfig.role_file`. Backup tools skip every file whose name begins with ``pgsql_tmp``."""
+_BLOCKING_SETTINGS = {"synchronous_standby_names": BLOCK_COMMITS}
 _SPEC_MARKER = "# Required by the spec of the resource:\n"
 CONDITIONAL_SETTINGS = ("wal_level", "max_wal_senders", "listen_addresses")
 """The settings that hasys overrides only if the user's value does not allow replication or failover."""
@@ -109,6 +113,8 @@ class ManagedConfig:
     node: str = ""
     peer_hosts: Callable[[], Sequence[str]] = tuple
     """A function that returns the hosts of the other replicas. A standby admits them for a failover in quorum mode."""
+    keeps_role_out_of_backups: Callable[[], bool] = bool
+    """A function that returns whether the cluster level allows :attr:`role_file` and the start lock of a primary."""
     _edit_lock: threading.RLock = field(default_factory=threading.RLock, repr=False, compare=False)
     """Serializes the edits of the user's files, which the role and the sharing of the configuration both make."""
     awaited_standbys: AwaitedStandbys = field(default_factory=AwaitedStandbys, compare=False)
@@ -131,6 +137,18 @@ class ManagedConfig:
             if self.cluster.is_debian_layout
             else directory / MANAGED_CONFIG_NAME
         )
+
+    @property
+    def role_file(self) -> Path:
+        """The part of the persistent file that base backups must lack, if the configuration is in the data directory.
+
+        A copy with these settings would acknowledge no commit, and would archive into the stanza of its original.
+        """
+        return self.cluster.config.with_name(ROLE_FILE_NAME)
+
+    @property
+    def _uses_role_file(self) -> bool:
+        return not self.cluster.is_debian_layout and self.keeps_role_out_of_backups()
 
     @property
     def main_file(self) -> Path:
@@ -213,11 +231,11 @@ class ManagedConfig:
     @property
     def managed_paths(self) -> list[str]:
         """The files that hold hasys's settings, under the names by which the server knows them."""
-        return [str(self.persistent_file), str(self.runtime_file), str(self._defaults_file)]
+        return [str(self.persistent_file), str(self.role_file), str(self.runtime_file), str(self._defaults_file)]
 
     def find_alter_system_overrides(self) -> list[str]:
         """Return the hasys settings that someone has set with ``ALTER SYSTEM``, which overrides every other file."""
-        managed = set(re.findall(r"^(\w+) = ", f"{read_file(self.persistent_file)}{self.read_runtime_file()}", re.M))
+        managed = set(re.findall(r"^(\w+) = ", self.read_managed_settings()[0], re.M))
         altered = (line.partition("=")[0].strip() for line in read_file(self._auto_conf).splitlines())
         return [name for name in altered if name in managed and name not in (*_NO_LONGER_FORCED, *_SLOT_SETTINGS)]
 
@@ -233,7 +251,8 @@ class ManagedConfig:
 
     def read_managed_settings(self) -> tuple[str, str]:
         """Return the text of the settings that override the user's files, and that of hasys's defaults."""
-        return read_file(self.persistent_file) + self.read_runtime_file(), read_file(self._defaults_file)
+        persistent = read_file(self.persistent_file) + read_file(self.role_file)
+        return persistent + self.read_runtime_file(), read_file(self._defaults_file)
 
     @property
     def _auto_conf(self) -> Path:
@@ -249,7 +268,7 @@ class ManagedConfig:
         cluster = self.cluster
         previous = {line.partition("=")[0].strip() for line in self._read_base_settings().splitlines()}
         settings = {
-            "synchronous_standby_names": BLOCK_COMMITS,
+            **_BLOCKING_SETTINGS,
             "primary_conninfo": "",
             "recovery_target_timeline": "latest",
             **dict.fromkeys((*_RECOVERY_TARGETS, *_FORMER_STANDBY), ""),
@@ -275,7 +294,7 @@ class ManagedConfig:
         replacements = zip(CONDITIONAL_SETTINGS, ("replica", str(DEFAULT_WAL_SENDERS), "*"), strict=True)
         settings |= {name: value for name, value in replacements if name in unmet | previous}
         self.persistent_file.parent.mkdir(exist_ok=True)
-        self._write(self.persistent_file, self._render_persistent(_render_settings(settings)))
+        self._update_persistent(_render_settings(settings))
         self.ensure_included_last()
         self._write_defaults()
         self.write_main_file()
@@ -298,15 +317,26 @@ class ManagedConfig:
         text = read_file(self.persistent_file).partition(_SPEC_MARKER)[0]
         return "".join(line for line in text.splitlines(keepends=True) if not line.startswith(("#", "include")))
 
-    def _render_persistent(self, base_settings: str) -> str:
+    def _update_persistent(self, base_settings: str) -> bool:
+        """Write the persistent file and any role file, and return whether one has changed."""
+        header = "# Written by hasys at each start; your own settings belong into postgresql.conf.\n"
+        node = f"include_if_exists = {_quote(self.node_file)}\n" if self.node_file.exists() else ""
+        blocking, base = _render_settings(_BLOCKING_SETTINGS), _without_settings(base_settings, _BLOCKING_SETTINGS)
         required = _render_settings(self._required_values())
-        return (
-            "# Written by hasys at each start; your own settings belong into postgresql.conf.\n"
-            + (f"include_if_exists = {_quote(self.node_file)}\n" if self.node_file.exists() else "")
-            + base_settings
-            + (required and _SPEC_MARKER + required)
-            + f"include_if_exists = {_quote(self.runtime_file)}\n"
-        )
+        role = (required and _SPEC_MARKER + required) + f"include_if_exists = {_quote(self.runtime_file)}\n"
+        if self._uses_role_file:
+            for name in _TLS_FILES:  # A copy may lie in another directory.
+                base = base.replace(_quote(self.cluster.data / name), _quote(name))
+            texts = {  # In this order, a reload between the two writes finds every setting.
+                self.role_file: header + blocking + role,
+                self.persistent_file: f"{header}{node}{base}include_if_exists = {_quote(ROLE_FILE_NAME)}\n",
+            }
+        else:
+            texts = {self.persistent_file: header + node + blocking + base + role}
+        changed = [file for file, text in texts.items() if text != read_file(file)]
+        for file in changed:
+            self._write(file, texts[file])
+        return bool(changed)
 
     def refresh(self, has_certificate: bool, user_values: Mapping[str, str] = MappingProxyType({})) -> bool:
         """Update the files of a running server, and return whether it must reload them.
@@ -320,16 +350,14 @@ class ManagedConfig:
             changed = self._write_defaults()
             obsolete = {*_NO_LONGER_FORCED, *(_TLS_SETTINGS if has_certificate else ())}
             obsolete.update(name for name, value in user_values.items() if self._is_sufficient(name, value))
-            before = read_file(self.persistent_file)
-            if before and before != (
-                after := self._render_persistent(_without_settings(self._read_base_settings(), obsolete))
-            ):
-                self._write(self.persistent_file, after)
-                changed = True
+            if read_file(self.persistent_file):
+                changed |= self._update_persistent(_without_settings(self._read_base_settings(), obsolete))
         return changed
 
     def _write_defaults(self) -> bool:
         text = _render_settings(wal_retention.default_settings(wal_retention.measure_wal_space(self.cluster.data)))
+        if self._uses_role_file and self.persistent_file.exists():  # Someone may take the role file for a leftover.
+            text += _render_settings(_BLOCKING_SETTINGS)
         if text == read_file(self._defaults_file):
             return False
         self._create_runtime_dir()
@@ -404,8 +432,8 @@ class ManagedConfig:
             self._rewrite_user_file(config, text.replace(self._include_line, ""))
         if self.node_file.exists() and self.node_file.name not in (text := read_file(config)):
             self._rewrite_user_file(config, f"{text.rstrip()}\ninclude_if_exists = '{self.node_file.name}'\n")
-        tls_files = [config.parent / name for name in ("hasys.crt", "hasys.key")]
-        for file in (self.persistent_file, self.runtime_file, self._defaults_file, *tls_files):
+        tls_files = [config.parent / name for name in _TLS_FILES]
+        for file in (self._defaults_file, self.persistent_file, self.role_file, self.runtime_file, *tls_files):
             file.unlink(missing_ok=True)
         # This comes last, because a server that starts now must not load any of the settings above.
         if _START_CONF_MARKER in (text := read_file(start)):

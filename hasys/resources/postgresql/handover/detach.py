@@ -68,6 +68,7 @@ def _clean_files(context: ReplicaContext, is_running: bool) -> None:
     cluster, auto_conf = context.cluster, context.cluster.data / "postgresql.auto.conf"
     if pin.is_pin(last_values(split_lines(text := read_file(auto_conf))).get(pin.SETTING, "")):
         context.settings.replace_user_text(auto_conf, with_values(text, {pin.SETTING: None}))
+    control_data.replace_start_lock(cluster)
     debian_units.restore(cluster)
     context.settings.uninstall(keep_main_file=is_running)
     control_data.set_marker(cluster, ReplicaMarkerKind.NONE)

@@ -90,9 +90,10 @@ async def _stop_other_version(context: ReplicaContext) -> None:
 
 def _exclude_runtime_file(settings: ManagedConfig) -> None:
     """Keep the old instance's configuration readable. The runtime file will have settings of the new version."""
-    lines = read_file(settings.persistent_file).splitlines(keepends=True)
+    file = settings.role_file if settings.role_file.exists() else settings.persistent_file
+    lines = read_file(file).splitlines(keepends=True)
     kept = "".join(line for line in lines if settings.runtime_file.name not in line)
-    write_file(settings.persistent_file, kept, settings.cluster.user, 0o640)
+    write_file(file, kept, settings.cluster.user, 0o640)
 
 
 def find_previous(change: MajorVersionChange) -> tuple[PostgresCluster, UpgradeMarker] | None:

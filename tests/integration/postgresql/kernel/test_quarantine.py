@@ -183,7 +183,7 @@ async def test_ordinary_failover_quarantines_only_wal_that_a_backup_can_replay(e
     await rejoin(primary)
     location = only_entry(primary).location
     assert sorted(path.name for path in location.iterdir()) == ["README", "wal"]
-    (backup / "standby.signal").rename(backup / "recovery.signal")
+    (backup / "recovery.signal").touch()
     (backup / "pg_hba.conf").write_text("local all all trust\n")
     (backup / "postgresql.conf").write_text(
         f"restore_command = 'cp {location}/wal/%f %p || cp {primary.data}/pg_wal/%f %p'\n"
