@@ -633,8 +633,10 @@ _REASONS = (
     EventReason(
         "BackupRepositoryUnusable", W, "{resource} on {node} cannot use its backup repository: {cause}",
         meaning="The node cannot read the pgBackRest repository, or does not find the stanza of the database there. "
-        "It cannot archive WAL while it is the primary.",
-        advice="Mount the repository on that node, or correct its pgBackRest configuration.",
+        "It cannot archive WAL while it is the primary. Or the group only reads the stanza, as after a restore onto "
+        "new servers, or another server writes to it.",
+        advice="Mount the repository on that node, or correct its pgBackRest configuration. In the other cases, "
+        "follow the message.",
     ),
     EventReason(
         "BackupsTurnedOff", W, "{resource} on {node} no longer archives WAL with pgBackRest or takes backups: {cause}",

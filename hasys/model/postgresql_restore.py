@@ -10,6 +10,8 @@ PREPARE_ACTION, COMMIT_ACTION, CANCEL_ACTION = "restore-prepare", "restore-commi
 """The actions of the requests to the agent."""
 WAIT_SECONDS = 300.0
 """The time after which the agent answers a request although the step continues. The client then repeats it."""
+COPY_TIMELINE_JUMP = 100
+"""The number of timelines that a restored copy leaves to its original, which may still be running."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,3 +63,5 @@ class RecoveryResult:
     """The highest timeline number that the archive uses."""
     archive_error: str = ""
     """Why WAL that exists only on the restoring node could not be archived, or "" if nothing failed."""
+    is_copy: bool = False
+    """Whether the backup belongs to another group, whose stanza this one must only read."""

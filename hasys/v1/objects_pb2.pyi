@@ -2963,6 +2963,7 @@ class PostgreSQLBackupStatus(_message.Message):
     WARNING_FIELD_NUMBER: _builtins.int
     SOURCE_FIELD_NUMBER: _builtins.int
     HAS_READ_REPOSITORY_FIELD_NUMBER: _builtins.int
+    HIGHEST_TIMELINE_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     location: _builtins.str
     """A key for the stanza and the repository to which this report refers."""
@@ -2978,6 +2979,8 @@ class PostgreSQLBackupStatus(_message.Message):
     warning: _builtins.str
     has_read_repository: _builtins.bool
     """`backups` is valid. It is false for a moment after a promotion."""
+    highest_timeline: _builtins.int
+    """The highest timeline in the archive. A promotion chooses a higher one."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -3004,11 +3007,12 @@ class PostgreSQLBackupStatus(_message.Message):
         warning: _builtins.str = ...,
         source: Global___PostgreSQLBackupSource | None = ...,
         has_read_repository: _builtins.bool = ...,
+        highest_timeline: _builtins.int = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["next_due", b"next_due", "source", b"source"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archived_position", b"archived_position", "backup_count", b"backup_count", "backups", b"backups", "codes", b"codes", "has_read_repository", b"has_read_repository", "location", b"location", "next_due", b"next_due", "overdue", b"overdue", "running", b"running", "source", b"source", "system", b"system", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archived_position", b"archived_position", "backup_count", b"backup_count", "backups", b"backups", "codes", b"codes", "has_read_repository", b"has_read_repository", "highest_timeline", b"highest_timeline", "location", b"location", "next_due", b"next_due", "overdue", b"overdue", "running", b"running", "source", b"source", "system", b"system", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3765,6 +3769,7 @@ class PostgreSQLBackup(_message.Message):
     KEEP_FULL_FIELD_NUMBER: _builtins.int
     ARCHIVE_TIMEOUT_FIELD_NUMBER: _builtins.int
     PORT_FIELD_NUMBER: _builtins.int
+    READ_ONLY_FIELD_NUMBER: _builtins.int
     stanza: _builtins.str
     """The name of the database in the repository."""
     repository: _builtins.str
@@ -3777,6 +3782,8 @@ class PostgreSQLBackup(_message.Message):
     """The number of full backups to keep. If absent, the configuration of pgBackRest decides, which by default deletes nothing."""
     port: _builtins.int
     """The TCP port on which a standby serves its files during a backup. If absent, the port of PostgreSQL plus 4000."""
+    read_only: _builtins.bool
+    """The group only restores from the stanza, and neither archives WAL nor takes backups. hasys sets this for the stanza of another group. If absent, the stored value is kept."""
     @_builtins.property
     def full_every(self) -> _duration_pb2.Duration:
         """The interval between full backups. With 0s, hasys starts no backup by itself."""
@@ -3801,12 +3808,15 @@ class PostgreSQLBackup(_message.Message):
         keep_full: _builtins.int = ...,
         archive_timeout: _duration_pb2.Duration | None = ...,
         port: _builtins.int = ...,
+        read_only: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["archive_timeout", b"archive_timeout", "differential_every", b"differential_every", "full_every", b"full_every"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_read_only", b"_read_only", "archive_timeout", b"archive_timeout", "differential_every", b"differential_every", "full_every", b"full_every", "read_only", b"read_only"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive_timeout", b"archive_timeout", "config", b"config", "differential_every", b"differential_every", "full_every", b"full_every", "keep_full", b"keep_full", "port", b"port", "repository", b"repository", "stanza", b"stanza", "start_at", b"start_at"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_read_only", b"_read_only", "archive_timeout", b"archive_timeout", "config", b"config", "differential_every", b"differential_every", "full_every", b"full_every", "keep_full", b"keep_full", "port", b"port", "read_only", b"read_only", "repository", b"repository", "stanza", b"stanza", "start_at", b"start_at"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__read_only: _TypeAlias = _typing.Literal["read_only"]  # noqa: Y015
+    _WhichOneofArgType__read_only: _TypeAlias = _typing.Literal["_read_only", b"_read_only"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__read_only) -> _WhichOneofReturnType__read_only | None: ...
 
 Global___PostgreSQLBackup: _TypeAlias = PostgreSQLBackup  # noqa: Y015
 
@@ -5198,7 +5208,7 @@ class CommandSpec(_message.Message):
     def after(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def standby(self) -> Global___Script:
-        """Runs whenever a node becomes a Standby: at boot, after any stop or fence, and when a fault ends. It replaces undo. hasys then kills no process of this Command."""
+        """Runs whenever a node becomes a Standby: at boot, after any stop or fence, and when a fault ends. It replaces undo. Programs that the commands start are then never killed."""
 
     @_builtins.property
     def fault(self) -> Global___Script:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.field_rules import fill_defaults
+from hasys.model import cluster_level
 from hasys.model import postgresql_backup_actions as actions
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused, TimedOut
@@ -43,11 +44,13 @@ async def set_up_backups(
     *,
     replace_archiving: bool = False,
     force: bool = False,
+    read_only: bool | None = None,
 ) -> SetupResult:
     """Set ``spec.backup`` of a database once its nodes have confirmed that they can use the repository.
 
     ``change`` modifies the present settings. With ``force``, a standby that cannot use the repository causes only a
-    warning. Raise ``HasysError`` on failure, in which case the spec is unchanged.
+    warning. If ``read_only`` is None, the group only reads a stanza that belongs to another one. Raise ``HasysError``
+    on failure, in which case the spec is unchanged.
     """
     database = await find_database(cluster, name)
     database.require_level(msg("feature.postgresql_backup", "a PostgreSQL backup"))
@@ -62,6 +65,10 @@ async def set_up_backups(
     found = json.loads(
         await request_on_node(cluster, database, primary, actions.PREPARE, *arguments, timeout=CHECK_TIMEOUT_SECONDS)
     )
+    if read_only is None and location != _location(previous):
+        read_only = _must_only_read(spec, found, database.level)
+    if read_only is not None and read_only != spec.read_only:
+        spec.read_only = read_only
     for replica in (replica for replica in view.replicas if replica.node != primary):
         if replica.state == "Unknown":
             warn(msg("postgresql_backup.node_not_checked", "{node} is down and was not checked", node=replica.node))
@@ -88,6 +95,29 @@ async def set_up_backups(
         change(spec)  # The administrator's value takes precedence.
     await cluster.apply([_with_backup(await find_database(cluster, name), spec)])
     return SetupResult(spec, found["needs_restart"], found["is_foreign"])
+
+
+def _must_only_read(spec: pb.PostgreSQLBackup, found: Mapping[str, int], level: int) -> bool:
+    """Return ``readOnly`` for a newly chosen stanza. Raise ``Refused`` if only the administrator can know."""
+    if found["is_foreign"]:  # pgBackRest rejects this database's WAL until a restore, which then needs the level.
+        return level >= cluster_level.POSTGRESQL_COPIES
+    if found.get("has_other_writer"):
+        raise Refused(
+            msg(
+                "postgresql_backup.other_writer",
+                "another copy of this database has written to stanza {stanza}, and two writers would damage it; choose "
+                "another --stanza, add --read-only, or add --take-over if that copy is gone for good",
+                stanza=spec.stanza,
+            )
+        )
+    return spec.read_only and bool(found["backups"])
+
+
+async def make_read_only(cluster: Client, database: Database) -> None:
+    """Set ``spec.backup.readOnly`` of a database. Raise ``HasysError`` on failure."""
+    changed = _with_backup(database, database.resource.spec.backup)
+    changed.postgresql.spec.backup.read_only = True
+    await cluster.apply([changed])
 
 
 async def turn_off_backups(cluster: Client, name: str) -> None:

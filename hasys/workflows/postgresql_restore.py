@@ -24,6 +24,7 @@ from hasys.model.postgresql_restore import (
 from hasys.util import dataclass_json
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
+from hasys.workflows.postgresql_backup import make_read_only
 from hasys.workflows.postgresql_lookup import Database, find_database
 from hasys.workflows.postgresql_requests import request_on_node
 
@@ -66,6 +67,8 @@ class Restore:
         if self.target.is_latest:  # Whatever is replayed now does not prolong the downtime.
             await self._check_still_complete(cluster, prepared, await self.prepare(cluster))
         before = await self._reload(cluster)
+        if prepared.is_copy:
+            await make_read_only(cluster, before)
         await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop))
         previous = (await self._reload(cluster)).record
         try:

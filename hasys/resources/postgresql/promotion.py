@@ -352,9 +352,8 @@ class PrimaryRole:
         control = await context.cluster.threads.run(control_data.read_control, context.cluster)
         assert control is not None, "a running server has a control file"
         histories = await context.cluster.threads.run(control_data.history_files, context.cluster)
-        new_timeline = (
-            await update_record_with_retry(self._store, Begin(max(histories, default=control.timeline)))
-        ).number
+        known = context.backups.highest_used_timeline(max(histories, default=control.timeline))
+        new_timeline = (await update_record_with_retry(self._store, Begin(known))).number
         await context.cluster.threads.run(
             control_data.reserve_timelines, context.cluster, control.timeline, new_timeline
         )

@@ -58,9 +58,11 @@ def test_postgresql_restore(share: str, servers: Servers, page: Reader) -> None:
     page.run_through("hasys module install")
     servers.wait_redundant("db")
     expect_phrases(page, page.run_through("backup setup"), "belongs to another database")
-    page.run_through("--latest")
+    expect_phrases(page, page.run_through("--latest"), "db is not backed up")
     assert _orders(servers) == ["cable", "keyboard", "mouse"]
     servers.wait_redundant("db")
+    page.run_through("--take-over")
+    page.run_through("--type full")
     servers.wait_success("n1", "hasys postgresql status | grep 'WAL archive on n1: Working'")
 
     expect_phrases(page, page.run_rest(), "Backup Ok", "PostgreSQL Ok", "db started on n2")

@@ -73,12 +73,12 @@ def test_each_new_feature_has_its_own_level() -> None:
     Levels up to 3 cover several features each. Start shares its level with Stop, Manager with Access, ConfigFile and
     Share with ReplicatedDirectory, LoadBalancer with farms, Cancel with the operations that it cancels, and DnsName
     with site switchover. The operations of maintenance mode belong to the level of routine operations, and Pooler to
-    that of PostgreSQL operations.
+    that of PostgreSQL operations. Copies of a PostgreSQL database came in the same release as role commands.
     """
     feature_levels = [
         number
         for name, number in vars(cluster_level).items()
-        if type(number) is int and name not in ("HIGHEST_FEATURE_LEVEL", "BASE_LEVEL")
+        if type(number) is int and name not in ("HIGHEST_FEATURE_LEVEL", "BASE_LEVEL", "POSTGRESQL_COPIES")
     ]
     sharing_kinds = {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName", "Pooler", "OcfResource"}
     needed = [

@@ -141,3 +141,14 @@ async def test_a_start_by_another_administrator_is_neither_a_restore_nor_overrul
     with pytest.raises(Refused, match=pattern("postgresql_restore.group_started")):
         await cluster.install(node)
     assert (cluster.record.primary, cluster.record.given_up) == ("n2", 0)
+
+
+@pytest.mark.anyio
+async def test_a_copy_becomes_read_only_before_its_group_stops(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Cluster(FakeCluster):
+        async def apply(self, objects: list[pb.Object]) -> None:
+            self.steps.append(f"readOnly={objects[0].postgresql.spec.backup.read_only}")
+
+    cluster = Cluster(monkeypatch)
+    await cluster.install("n2", replace(COMPLETE, is_copy=True))
+    assert cluster.steps == [PREPARE_ACTION, "readOnly=True", "Stop", COMMIT_ACTION, "Start"]

@@ -34,7 +34,18 @@ def _check_spec(database: pb.PostgreSQL) -> Iterator[Problem]:
         )
 
 
+def _complete_spec(database: pb.PostgreSQL, stored: pb.PostgreSQL | None, level: int) -> None:
+    complete_replication(database, stored, level)
+    # Applying production's manifest to a restored copy must not make the copy write to production's stanza.
+    is_omitted = database.spec.HasField("backup") and not database.spec.backup.HasField("read_only")
+    if is_omitted and stored is not None and stored.spec.backup.HasField("read_only"):
+        database.spec.backup.read_only = stored.spec.backup.read_only
+
+
 def _required_cluster_level(database: pb.PostgreSQL) -> tuple[str, int] | None:
+    if database.spec.backup.HasField("read_only"):
+        feature = msg("feature.postgresql_read_only_backup", "using the backups of another group")
+        return feature, cluster_level.POSTGRESQL_COPIES
     if database.spec.HasField("patroni_checks"):
         return msg("feature.patroni_checks", "the health checks of Patroni"), cluster_level.MIGRATION_LEVEL
     if database.spec.shared_config:
@@ -61,7 +72,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     message=pb.PostgreSQL,
     level=4,
     feature_level=_required_cluster_level,
-    complete_spec=complete_replication,
+    complete_spec=_complete_spec,
     check_spec=_check_spec,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),

@@ -16,6 +16,7 @@ from hasys.cli.output.database_backups import render_backups
 from hasys.cli.output.printing import output_option, print_json, print_renderables
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
+from hasys.model.postgresql_backup_actions import read_only_message
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import postgresql_backup as workflow
 
@@ -48,9 +49,12 @@ def backup() -> None:
 @click.option("--port", type=click.IntRange(0, 65535), metavar="PORT",
               help="The TCP port on which a standby serves its files. Default: the database's + 4000.")  # fmt: skip
 @click.option("--replace-archive-command", is_flag=True, help="Stop using your own archive_command or archive_library.")
+@click.option("--read-only/--take-over", default=None,
+              help="Only restore from the stanza, or write to it because its original database is gone for good. "
+              "Default: only read the stanza of another group.")  # fmt: skip
 @click.option("--force", is_flag=True, help="Continue even if a standby cannot use the repository.")
 @context_option
-def setup(name: str, replace_archive_command: bool, force: bool, **settings: Any) -> None:
+def setup(name: str, replace_archive_command: bool, force: bool, read_only: bool | None, **settings: Any) -> None:
     """Turn on WAL archiving and scheduled backups, or change their settings (administrators only).
 
     The command first checks that every node can use the repository. Settings that you omit keep their values. It
@@ -69,7 +73,7 @@ def setup(name: str, replace_archive_command: bool, force: bool, **settings: Any
 
     result = run_with_client(
         lambda cluster: workflow.set_up_backups(
-            cluster, name, change, warn, replace_archiving=replace_archive_command, force=force
+            cluster, name, change, warn, replace_archiving=replace_archive_command, force=force, read_only=read_only
         )
     )
     for line in _describe_setup(name, result):
@@ -81,7 +85,10 @@ def _describe_setup(name: str, result: workflow.SetupResult) -> Iterator[str]:
     yield msg(
         "cli_postgresql_backup.set_up", "{name} uses the pgBackRest stanza {stanza}", name=name, stanza=spec.stanza
     )
-    if not spec.full_every.seconds:
+    if spec.read_only and not result.is_foreign:
+        yield read_only_message(name, spec.stanza)
+        return
+    if spec.read_only or not spec.full_every.seconds:
         yield msg("cli_postgresql_backup.no_schedule", "scheduled backups: off")
     else:
         yield msg(

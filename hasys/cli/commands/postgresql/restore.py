@@ -19,6 +19,7 @@ from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable, Unknown
+from hasys.model.postgresql_backup_actions import read_only_message
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql_lookup import find_database
@@ -96,6 +97,9 @@ def restore(
             _confirm(job)
         result = _install(job, result)
     _print_result(job, result, output, is_installed=not (dry_run or prepare))
+    if result.is_copy and not (dry_run or prepare):
+        warning = read_only_message(job.group, job.database.resource.spec.backup.stanza)
+        echo(msg("cli_member.warning", "warning: {message}", message=warning), err=True)
 
 
 class _ProgressPrinter:
@@ -160,6 +164,15 @@ def _prepare(job: Restore) -> RecoveryResult:
             msg(
                 "cli_restore_database.other_cluster",
                 "warning: the backup comes from another database cluster than the one that {group} runs now",
+                group=job.group,
+            ),
+            err=True,
+        )
+    elif result.is_copy:
+        echo(
+            msg(
+                "cli_restore_database.own_commits_missing",
+                "warning: {group} does not archive into this stanza, so the result has none of its own commits",
                 group=job.group,
             ),
             err=True,

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import closing, suppress
 
 import anyio
 
 from hasys.model.coded_messages import concat, msg
-from hasys.model.errors import HasysError
+from hasys.model.errors import HasysError, Refused
+from hasys.model.postgresql_backup_actions import read_only_message
 from hasys.resources.postgresql.backup import archive_repair, archive_slot, role_loop
 from hasys.resources.postgresql.backup.archive_repair import PrimaryWal
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
-from hasys.resources.postgresql.backup.repository import Backup, Stanza, list_archived_files
+from hasys.resources.postgresql.backup.repository import Backup, Stanza, list_archived_files, read_stanza
 from hasys.resources.postgresql.backup.setup_checks import check_supported
 from hasys.resources.postgresql.backup.stanza import ensure_stanza
 from hasys.resources.postgresql.replica_context import ReplicaContext
@@ -70,7 +71,7 @@ class ArchiveMonitor:
                 wal = await cluster.threads.run(
                     archive_repair.read_primary_wal, cluster, row["timeline"], row["position"], row["segment_size"]
                 )
-                if not row["is_enabled"] or self._verified_until is not None:
+                if not row["is_enabled"] or self._tool.spec.read_only or self._verified_until is not None:
                     self._state.report.archived_position = wal.first_unarchived_position
                 self._state.set_warning("restart", "" if row["is_enabled"] else _restart_message())
                 await archive_slot.retain_wal_from(self._context, session, self._state.report.archived_position)
@@ -106,6 +107,9 @@ class ArchiveMonitor:
         state, delay, error = self._state, role_loop.REFRESH_SECONDS, ""
         try:
             await check_supported(self._context.cluster, self._context.cluster.version)  # A manifest skips the set-up.
+            if self._tool.spec.read_only:
+                _report_backups(state.report, (await read_stanza(self._tool)).backups, ())
+                raise Refused(read_only_message(self._context.quarantine_writer.group, self._tool.spec.stanza))
             stanza = await ensure_stanza(self._tool, system_id, state.known_systems())
             state.report.system = system_id
             self.backups = [b for b in stanza.backups if b.archive in stanza.archives and wal.has_in_history(b)]
@@ -127,11 +131,13 @@ class ArchiveMonitor:
         start = self.backups[-1].start_lsn if self.backups else wal.position
         segments = wal.complete_segments(max(start, self._verified_until or 0))
         first_timeline = min((backup.timeline for backup in self.backups), default=wal.timeline)
-        plans = []
+        plans, names = [], set[str]()
         for archive in stanza.archives:
             archived = await list_archived_files(self._tool, archive, [*segments, *wal.ready])
+            names |= archived
             plans.append(archive_repair.plan_repair(wal, segments, first_timeline, archived))
             await cluster.threads.run(archive_repair.apply_plan, cluster, plans[-1])
+        self._report_timelines(wal, names)
         if is_first_check or any(plan.to_archive or plan.to_skip for plan in plans):
             # A switch wakes the archiver, and completes the segment with the last commits of the former primary. It has
             # no effect on an empty segment, so a record is written first.
@@ -144,6 +150,20 @@ class ArchiveMonitor:
         if self._state.set_warning("gap", text) and lost:
             self._context.record_event("WalArchiveGap", text)
         return not lost and all(plan.is_final for plan in plans)
+
+    def _report_timelines(self, wal: PrimaryWal, archived: Collection[str]) -> None:
+        """Report the archive's highest timeline, and warn if a copy of the database has written it."""
+        highest = max((int(name[:8], 16) for name in archived), default=0)
+        self._state.report.highest_timeline = highest
+        text = msg(
+            "postgresql_backup.foreign_timeline",
+            "another server has archived timeline {timeline} into stanza {stanza}, and a restore onto new servers "
+            "could follow it; turn off archiving there, then switch over and take a full backup here",
+            timeline=highest,
+            stanza=self._tool.spec.stanza,
+        )
+        if self._state.set_warning("timeline", text if highest > wal.timeline else "") and highest > wal.timeline:
+            self._context.record_event("BackupRepositoryUnusable", text)
 
 
 def _report_backups(report: pb.PostgreSQLBackupStatus, backups: Sequence[Backup], usable: Sequence[Backup]) -> None:

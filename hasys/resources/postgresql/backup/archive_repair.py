@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from hasys.model.postgresql_restore import COPY_TIMELINE_JUMP
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.backup.repository import Backup
 from hasys.resources.postgresql.control_data import PLACEHOLDER_REASON, parse_history
@@ -38,6 +39,13 @@ class PrimaryWal:
     def has_in_history(self, backup: Backup) -> bool:
         """Return whether a recovery from ``backup`` can reach the present state of the database."""
         return backup.timeline == self.timeline or backup.stop_lsn <= self.forks.get(backup.timeline, -1)
+
+    def continues_archive(self, last_segment: str) -> bool:
+        """Return whether an archive that ends with this segment is this database's, and not that of its original."""
+        timeline = int(last_segment[:8], 16)
+        end = self.position if timeline == self.timeline else self.forks.get(timeline, 0)
+        successor = min((later for later in (*self.forks, self.timeline) if later > timeline), default=timeline)
+        return segment_start(last_segment, self.segment_size) < end and successor <= timeline + COPY_TIMELINE_JUMP
 
     def complete_segments(self, start: int) -> list[str]:
         """Return the complete segments that a recovery from the position ``start`` reads, in order.

@@ -75,6 +75,8 @@ class PgBackRest:
 
     def archive_command(self) -> str:
         """Return the value for PostgreSQL's ``archive_command``."""
+        if self.spec.read_only:  # The user's own command must not apply either, because it may be that of production.
+            return "/bin/true"
         return f"{_as_setting(self.argv('archive-push'))} %p"
 
     async def run(self, command: str, *arguments: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> str:

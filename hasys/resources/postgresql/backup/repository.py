@@ -61,6 +61,8 @@ class Stanza:
     """The archive that currently accepts WAL in each repository. It is empty if the stanza does not exist."""
     backups: tuple[Backup, ...] = ()
     """All backups, oldest first, including those from before a major upgrade."""
+    last_segment: str = ""
+    """The last WAL segment of the highest timeline in the current archives."""
 
 
 async def read_stanza(tool: PgBackRest) -> Stanza:
@@ -83,7 +85,9 @@ def parse_info(output: str) -> Stanza:
     current = {repository: archive for (repository, _), archive in sorted(archives.items())}
     # An offline backup has no WAL position, and so is no starting point for a recovery.
     backups = [_parse_backup(item, archives) for item in info.get("backup", ()) if item.get("lsn")]
-    return Stanza(tuple(current.values()), tuple(sorted(backups, key=lambda backup: backup.finished)))
+    names = {archive.name for archive in current.values()}
+    last = max((item["max"] or "" for item in info.get("archive", ()) if item["id"] in names), default="")
+    return Stanza(tuple(current.values()), tuple(sorted(backups, key=lambda backup: backup.finished)), last)
 
 
 def _parse_backup(item: Mapping[str, Any], archives: Mapping[tuple[int, int], Archive]) -> Backup:

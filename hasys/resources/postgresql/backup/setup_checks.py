@@ -7,6 +7,7 @@ from contextlib import closing
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.resources.postgresql.backup.archive_repair import read_primary_wal
 from hasys.resources.postgresql.backup.archive_settings import can_replace_archive_command
 from hasys.resources.postgresql.backup.pgbackrest import PROGRAM, QUERY_TIMEOUT_SECONDS, PgBackRest, run_as_server_user
 from hasys.resources.postgresql.backup.stanza import ForeignStanza, check_stanza_exists, ensure_stanza
@@ -18,6 +19,9 @@ from hasys.v1 import objects_pb2 as pb
 _ARCHIVING_QUERY = """
 select current_setting('archive_mode') <> 'off' as is_enabled, current_setting('archive_command') as command,
   coalesce(current_setting('archive_library', true), '') as library,
+  (pg_current_wal_flush_lsn() - '0/0')::bigint as position,
+  ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int as timeline,
+  (select setting::bigint from pg_settings where name = 'wal_segment_size') as segment_size,
   (select system_identifier::text from pg_control_system()) as system_id
 """
 _FIRST_SUPPORT: dict[int, tuple[int, ...]] = {16: (2, 46), 17: (2, 53, 1), 18: (2, 55)}
@@ -71,4 +75,10 @@ async def prepare_primary(
         result["is_foreign"] = True
     else:
         result["backups"] = len(stanza.backups)
+        wal = await context.cluster.threads.run(
+            read_primary_wal, context.cluster, row["timeline"], row["position"], row["segment_size"]
+        )
+        archives_here = PROGRAM in row["command"] and not archives_elsewhere
+        if stanza.last_segment and not archives_here and not wal.continues_archive(stanza.last_segment):
+            result["has_other_writer"] = True
     return result

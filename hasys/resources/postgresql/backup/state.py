@@ -13,6 +13,8 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.resources.postgresql.replica_details import ReplicaDetails
 from hasys.v1 import objects_pb2 as pb
 
+MAX_SKIPPED_TIMELINES = 1000
+"""The most timelines that a promotion skips to avoid those in the archive. It writes a file for each."""
 _PART = "backup"
 
 
@@ -48,14 +50,19 @@ class BackupState:
         """Connect the state to the agent, and take over what this node has last reported about the stanza."""
         self.get_reports, self.get_address = get_reports, get_address
         previous = get_reports().get(node, pb.CopyStatus()).postgresql.backup
-        self.report = pb.PostgreSQLBackupStatus(location=previous.location, system=previous.system)
+        self.report = pb.PostgreSQLBackupStatus(
+            location=previous.location, system=previous.system, highest_timeline=previous.highest_timeline
+        )
         self.publish()
 
     def reset(self, spec: pb.PostgreSQLBackup | None) -> None:
         """Remove everything from the report that depends on the role or on another repository than that of ``spec``."""
         location = location_of(spec) if spec is not None else ""
-        system = self.report.system if self.report.location == location else ""
-        self.report, self._warnings = pb.PostgreSQLBackupStatus(location=location, system=system), {}
+        kept = self.report if self.report.location == location else pb.PostgreSQLBackupStatus()
+        self.report = pb.PostgreSQLBackupStatus(
+            location=location, system=kept.system, highest_timeline=kept.highest_timeline
+        )
+        self._warnings = {}
         self.publish()
         if spec is None:
             self.fail_requests()
@@ -72,8 +79,16 @@ class BackupState:
 
     def known_systems(self) -> set[str]:
         """Return the system identifiers under which the replicas of this database have used the stanza."""
+        return {report.system for report in self._stanza_reports() if report.system}
+
+    def highest_used_timeline(self, own: int) -> int:
+        """Return the timeline that a promotion must exceed, given the highest one that this replica has."""
+        archived = (report.highest_timeline for report in self._stanza_reports())
+        return max([own, *(timeline for timeline in archived if timeline <= own + MAX_SKIPPED_TIMELINES)])
+
+    def _stanza_reports(self) -> list[pb.PostgreSQLBackupStatus]:
         reports = [self.report, *(status.postgresql.backup for status in self.get_reports().values())]
-        return {report.system for report in reports if report.system and report.location == self.report.location}
+        return [report for report in reports if report.location == self.report.location]
 
     def set_warning(self, topic: str, text: str) -> bool:
         """Set or clear the warning about one topic. Return whether it appeared or disappeared."""

@@ -20,7 +20,7 @@ LIST_TIMEOUT_SECONDS = 1800.0
 MAX_DUMPED_RECORDS = 10_000
 """The number of WAL records in which the start time of a timeline is sought."""
 _HISTORY = re.compile(r"^([0-9A-F]{8})\.history$", re.MULTILINE)
-_SEGMENT = re.compile(r"/([0-9A-F]{24})-[0-9a-f]{40}(?:\.(?:gz|bz2|lz4|zst))?$", re.MULTILINE)
+_SEGMENT = re.compile(r"/([0-9A-F]{24})-([0-9a-f]{40})(?:\.(?:gz|bz2|lz4|zst))?$", re.MULTILINE)
 _TABLESPACE = re.compile(r"^ +.+ \(\d+\) => (/.*)$", re.MULTILINE)
 _RECORD_TIME = re.compile(r"desc: (?:COMMIT|ABORT|END_OF_RECOVERY)\D.*?(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+) UTC")
 
@@ -33,7 +33,8 @@ class ArchiveListing:
     """For each timeline that was really used, the position at which each of its ancestors ended."""
     history_files: set[int] = field(default_factory=set)
     """The timelines that have a history file, which may be a placeholder."""
-    segments: set[str] = field(default_factory=set)
+    segments: dict[str, str] = field(default_factory=dict)
+    """The SHA-1 checksum of each segment, by its name."""
 
 
 async def list_archives(tool: PgBackRest, archives: Iterable[Archive]) -> ArchiveListing:
@@ -45,7 +46,10 @@ async def list_archives(tool: PgBackRest, archives: Iterable[Archive]) -> Archiv
         listing.segments.update(_SEGMENT.findall(names))
         timelines = {int(number, 16) for number in _HISTORY.findall(names)}
         listing.history_files |= timelines
+        with_wal = {int(name[:8], 16) for name in listing.segments}
         for timeline in sorted(timelines, reverse=True):
+            if timeline not in with_wal and timeline < max(listing.histories):
+                continue  # It leads nowhere. After a jump in the numbers, there are many such placeholders.
             if timeline not in listing.histories:  # The history of a descendant includes this one.
                 text = await tool.run("repo-get", repository, f"{root}/{history_name(timeline)}")
                 if control_data.PLACEHOLDER_REASON not in text:

@@ -19,7 +19,6 @@ from shutil import chown, rmtree
 import anyio
 
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRestFailed
-from hasys.resources.postgresql.backup.repository import Backup
 from hasys.resources.postgresql.control_data import format_lsn, parse_lsn
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.restore.wal_inventory import segment_start
@@ -31,17 +30,19 @@ _RECORD = re.compile(r"lsn: (\S+), prev \S+ desc: (COMMIT|ABORT|PREPARE).*?(\d{4
 
 @dataclass(slots=True)
 class CommitSearch:
-    """One pass through the WAL that follows a backup."""
+    """One pass through the WAL."""
 
     cluster: PostgresCluster
-    backup: Backup
+    start: int
+    """The position at which the search begins."""
     segment_size: int
     directory: Path
     """A directory that the search creates for its files, and removes."""
     fetch: Callable[[str, Path], Awaitable[None]]
     """Copies the segment with this name to a file."""
     _end: int = 0
-    _later_commit: int = 0
+    later_commit: int = 0
+    """The position of the first commit after the time, once the search has found one."""
 
     async def find_end(self, time: datetime, segments: Sequence[str]) -> int | None:
         """Return the position before which a recovery must stop in order to have exactly the commits up to ``time``.
@@ -60,7 +61,7 @@ class CommitSearch:
             for file in files[:-1]:
                 await threads.run(file.unlink)
         await threads.run(rmtree, self.directory)
-        return max(self._end, self.backup.stop_lsn) if self._later_commit >= self.backup.stop_lsn else None
+        return max(self._end, self.start) if self.later_commit else None
 
     def _create_directory(self) -> None:
         self.directory.mkdir(mode=0o700)
@@ -69,7 +70,7 @@ class CommitSearch:
     async def _fetch_batch(self, names: Sequence[str]) -> list[Path]:
         """Return the files up to the first that the repository cannot deliver, which may lie beyond the target."""
         # pg_waldump reads the files of one timeline.
-        files = [self.directory / f"{self.backup.timeline:08X}{name[8:]}" for name in names]
+        files = [self.directory / f"00000001{name[8:]}" for name in names]
         failed: list[int] = []
 
         async def fetch(index: int) -> None:
@@ -85,7 +86,7 @@ class CommitSearch:
 
     def _read(self, files: Sequence[Path], limit: str) -> bool:
         """Read the commits in ``files``, and return whether the search must go on. The call blocks."""
-        start = max(self.backup.start_lsn, segment_start(files[0].name, self.segment_size))
+        start = max(self.start, segment_start(files[0].name, self.segment_size))
         argv = [*self.cluster.command("pg_waldump"), "-r", "Transaction", "-s", format_lsn(start), files[0], files[-1]]
         with (
             suppress(FileNotFoundError),  # Red Hat ships pg_waldump in postgresql-contrib.
@@ -102,7 +103,7 @@ class CommitSearch:
                 if record[3] <= limit:
                     self._end = parse_lsn(record[1]) + 1
                 elif record[2] != "PREPARE":
-                    self._later_commit = parse_lsn(record[1])
+                    self.later_commit = parse_lsn(record[1])
                     return False
             return process.wait() == 0
         return False

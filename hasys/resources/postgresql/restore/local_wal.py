@@ -5,6 +5,7 @@ The server may be running, stopped or damaged. Every function blocks on the disk
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shutil
 import struct
@@ -51,6 +52,20 @@ def copy_unarchived_segments(
             with suppress(FileNotFoundError):
                 shutil.chown(shutil.copyfile(file, target / file.name), cluster.user)
     return segments[-1].name if segments else ""
+
+
+def find_foreign_segments(cluster: PostgresCluster, timeline: int, archived: Mapping[str, str]) -> set[str]:
+    """Return the archived segments that another server has written under the number of this replica's ``timeline``.
+
+    ``archived`` has the checksums. The proof is a segment that waits for the archiver and differs from the archive's.
+    """
+    prefix = f"{timeline:08X}"
+    waiting = {status.stem for status in cluster.data.glob(f"pg_wal/archive_status/{prefix}*.ready")}
+    for name in sorted(waiting & archived.keys()):
+        with suppress(FileNotFoundError), (cluster.data / "pg_wal" / name).open("rb") as file:
+            if hashlib.sha1(file.read(), usedforsecurity=False).hexdigest() != archived[name]:
+                return {later for later in archived if later.startswith(prefix) and later >= name}
+    return set()
 
 
 def _list_segments(cluster: PostgresCluster) -> list[Path]:

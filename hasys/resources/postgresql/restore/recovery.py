@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 
@@ -46,6 +46,8 @@ from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.util.quarantine import NoSpace, has_space
 
 AUTO_CONF = "postgresql.auto.conf"
+MAX_CLOCK_SKEW = timedelta(seconds=10)
+"""The time by which two timelines must overlap to prove that two servers wrote them at once."""
 _RESTORE_OPTIONS = (
     *("--type=standby", "--target-timeline=current", "--no-delta", "--no-link-all"),
     # The user's configuration file may select databases, or send directories to the places of the real ones.
@@ -140,6 +142,8 @@ class Recovery:
         own_archives = sorted((a for a in archives if a.system_id == system_id), key=lambda a: (a.repository, a.name))
         await self._threads.run(self._area.create)
         inventory, newest = await self._take_inventory(own_archives, candidates[-1], current)
+        if not (current.timeline or target.timeline):
+            await self._check_single_writer(inventory, newest, candidates[-1])
         plan = await self._make_plan(target, candidates, inventory, newest)
         forks, reached = inventory.histories[plan.timeline], self._reached
         is_continuation = reached is not None and (
@@ -205,21 +209,35 @@ class Recovery:
             histories |= with_ancestors(current.timeline, current.forks)
         newest = current.timeline if current.timeline in histories else max(histories)
         if current.replaces_database:
+            foreign = await self._threads.run(local_wal.find_foreign_segments, self._live, newest, listing.segments)
+            if foreign and newest in texts:  # The archive's history file may come from that server too.
+                histories |= with_ancestors(newest, control_data.parse_history(texts[newest]))
+                listing.history_files.discard(newest)
+            else:
+                foreign = set()
             copy = local_wal.copy_unarchived_segments
             self._last_local_segment = await self._threads.run(
-                copy, self._live, system_id, newest, histories[newest], listing.segments, self._area.wal
+                copy,
+                self._live,
+                system_id,
+                newest,
+                histories[newest],
+                listing.segments.keys() - foreign,
+                self._area.wal,
             )
             # The server may have archived and removed a segment since the first listing.
             listing.segments |= (await archive_reader.list_archives(self._tool, archives)).segments
+            for name in foreign:
+                del listing.segments[name]
             unarchived = {t: text for t, text in texts.items() if t not in listing.history_files and t <= newest}
             self._local_files = await self._threads.run(self._settle_local_files, unarchived)
-        segments = listing.segments | {name for name in self._local_files if not name.endswith(".history")}
+        segments = listing.segments.keys() | {name for name in self._local_files if not name.endswith(".history")}
         return WalInventory(histories, segments, segment_size), newest
 
     def _settle_local_files(self, histories: Mapping[int, str]) -> set[str]:
         for timeline, text in histories.items():
             write_file(self._area.wal / history_name(timeline), text, self._live.user, durable=False)
-        for name in self._listing.segments.intersection(os.listdir(self._area.wal)):
+        for name in self._listing.segments.keys() & os.listdir(self._area.wal):
             (self._area.wal / name).unlink()
         return set(os.listdir(self._area.wal))
 
@@ -259,6 +277,8 @@ class Recovery:
         """Return the timeline to follow in order to get the database as it was at ``time``."""
         for first, tip in branches[:-1]:
             start = inventory.lineage(first)[-1].start
+            if await self._is_concurrent(first, tip, branches[0][1], inventory, backup):
+                continue
             if first <= backup.timeline:  # The timeline had begun when the backup was taken, before ``time``.
                 return tip
             began = await self._read_first_time(inventory.chain(tip, start).segments[:2], start, backup)
@@ -274,6 +294,41 @@ class Recovery:
             if began <= time:
                 return tip
         return branches[-1][1]
+
+    async def _check_single_writer(self, inventory: WalInventory, newest: int, backup: Backup) -> None:
+        """Raise ``Refused`` if the archive's highest timeline may come from a test copy instead of the original."""
+        branches = inventory.branches(newest)
+        for _, other in branches[1:]:
+            if await self._is_concurrent(*branches[0], other, inventory, backup):
+                raise Refused(
+                    msg(
+                        "postgresql_restore.two_writers",
+                        "timeline {other} still received commits after timeline {timeline} had branched off, so the "
+                        "latter may come from a test copy; choose one with --timeline",
+                        other=other,
+                        timeline=branches[0][1],
+                    )
+                )
+
+    async def _is_concurrent(self, first: int, tip: int, other: int, inventory: WalInventory, backup: Backup) -> bool:
+        """Return whether the history of ``other`` went on, on an older timeline, after the timeline ``first`` began.
+
+        A group writes one timeline at a time, so the branch from ``first`` to ``tip`` then comes from another server.
+        """
+        if first == other or first in inventory.histories[other]:
+            return False
+        start = inventory.lineage(first)[-1].start
+        try:
+            began = await self._read_first_time(inventory.chain(tip, start).segments[:2], start, backup)
+        except PgBackRestFailed:  # The recovery may not need that segment.
+            return False
+        if began is None:
+            return False
+        fetch = partial(self._fetch_segment, (await self._read_control_fields(backup))[0])
+        search = CommitSearch(self._staged, start, inventory.segment_size, self._area.work / "search", fetch)
+        await search.find_end(began + MAX_CLOCK_SKEW, inventory.chain(other, start).segments)
+        newer = (span.start for span in inventory.lineage(other) if span.timeline > first)
+        return bool(search.later_commit) and all(search.later_commit < begin for begin in newer)
 
     async def _read_first_time(self, names: Sequence[str], start: int, backup: Backup) -> datetime | None:
         data = (await self._read_control_fields(backup))[0]
@@ -297,9 +352,11 @@ class Recovery:
         if not plan.target.time:
             return plan.target
         fetch = partial(self._fetch_segment, self._staged.data)
-        search = CommitSearch(self._staged, plan.backup, segment_size, self._area.work / "search", fetch)
+        search = CommitSearch(self._staged, plan.backup.start_lsn, segment_size, self._area.work / "search", fetch)
         end = await search.find_end(datetime.fromisoformat(plan.target.time), plan.chain.segments)
-        return plan.target if end is None else RecoveryTarget(lsn=control_data.format_lsn(end))
+        if end is None or search.later_commit < plan.backup.stop_lsn:
+            return plan.target
+        return RecoveryTarget(lsn=control_data.format_lsn(max(end, plan.backup.stop_lsn)))
 
     # ------------------------------------------------------------ execution
     async def _restore_files(self, backup: Backup) -> None:

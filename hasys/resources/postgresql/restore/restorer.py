@@ -19,7 +19,7 @@ from anyio.abc import TaskGroup
 from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import Replace, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
-from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
+from hasys.model.postgresql_restore import COPY_TIMELINE_JUMP, RecoveryResult, RecoveryTarget
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql.control_data import read_control
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore, ReplicaState, update_record_with_retry
@@ -150,6 +150,14 @@ class Restorer:
                 raise Refused(
                     msg("postgresql_restore.not_prepared", "the recovered data was discarded; repeat the restore")
                 )
+            if prepared.result.is_copy and not self._context.get_spec().backup.read_only:
+                raise Refused(
+                    msg(
+                        "postgresql_restore.needs_read_only",
+                        "the restored database would write to the stanza of another group; set spec.backup.readOnly, "
+                        "or repeat the restore with the hasys command of a node",
+                    )
+                )
             # The database has accepted further commits since the preparation.
             result = await self._recover(prepared.recovery, target, record) if target.is_latest else prepared.result
             result = replace(result, archive_error=await prepared.recovery.archive_local_files())
@@ -178,12 +186,23 @@ class Restorer:
         try:
             acknowledged = await self._find_acknowledged_position(record)
             current = CurrentHistory(record.system, record.line, replaces_database=True, acknowledged=acknowledged)
+            is_read_only = self._context.get_spec().backup.read_only
+            if is_read_only:  # This node's WAL does not continue the archive.
+                current = CurrentHistory()
             result = await recovery.run(target, current)
+            if is_read_only or await self._is_from_other_group(result, record):
+                result = replace(result, is_copy=True, highest_timeline=result.highest_timeline + COPY_TIMELINE_JUMP)
             await self._threads.run(installation.check_can_install, self._context.quarantine_writer, self._area)
         except Exception:
             await self._discard()
             raise
         return result
+
+    async def _is_from_other_group(self, result: RecoveryResult, record: ReplicaRecord) -> bool:
+        if record.is_undecided:  # The record comes from a backup of the cluster, which may be on new servers too.
+            control = await self._threads.run(read_control, self._context.cluster)
+            return control is None or control.system_id != result.system_id
+        return result.system_id != record.system and not self._context.backups.known_systems()
 
     async def _find_acknowledged_position(self, record: ReplicaRecord) -> int | None:
         """Return a position that this node's WAL reaches unless it is damaged, or None if the node may lack commits."""

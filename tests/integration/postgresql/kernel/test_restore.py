@@ -6,7 +6,8 @@ import re
 import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 import anyio
@@ -16,15 +17,17 @@ from hasys.model.errors import HasysError
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.resources.postgresql import replica_files
 from hasys.resources.postgresql.backup.primary import request_backup
+from hasys.resources.postgresql.backup.setup_checks import prepare_primary
 from hasys.resources.postgresql.interfaces import ReplicaState
+from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
-from hasys.resources.postgresql.restore import installation
+from hasys.resources.postgresql.restore import installation, recovery
 from hasys.resources.postgresql.restore.staging_area import StagingArea
 from tests.integration.postgresql.kernel.backup_helpers import Repository, report, write_segments
 from tests.integration.postgresql.kernel.environment import SKIP_REASON, Environment, Node, create_environment
 from tests.integration.postgresql.kernel.quarantine_helpers import clear_quarantine, only_entry, query_data_dir
 from tests.proofs import proves
-from tests.support.messages import has_message
+from tests.support.messages import has_message, pattern
 
 pytestmark = [
     proves("K3"),
@@ -407,11 +410,113 @@ async def test_new_servers_restore_the_database_after_a_total_loss() -> None:
             env.spec.backup.CopyFrom(lost.spec.backup)
             await assert_refused(new, too_late, "postgresql_restore.target_not_reached")
             assert not (await new.replica.restorer.prepare(LATEST, env.store.record)).is_complete
+            with pytest.raises(HasysError, match=pattern("postgresql_restore.needs_read_only")):
+                await new.replica.restorer.commit(LATEST, env.store.record)
+            env.spec.backup.read_only = True
             assert await restore(new, LATEST) == [0, 1, 2, 4]
             assert await new.query_value("show work_mem") == "7MB"
             assert env.store.record.line > lost.store.record.line
             await fail_over(env)
             assert await other.rows() == [0, 1, 2, 4]
+
+            env.spec.backup.read_only = False
+            repository.env = env
+            await env.wait_until(lambda: bool(report(other).system))
+            await insert(env, 6)
+            await repository.wait_until_archived()
+            await env.wait_until(lambda: not report(other).warning, 120, "a new backup has closed any gap")
+            await env.wait_until(
+                lambda: len(list(repository.path.rglob("*.history"))) == env.store.record.line - 1, 120
+            )
+            assert await repository.restore_rows() == [0, 1, 2, 4, 6]
+
+
+@asynccontextmanager
+async def new_servers(production: Environment) -> AsyncIterator[Environment]:
+    """Yield two nodes with another, empty database, which read the stanza of ``production``."""
+    async with create_environment(2, packaged=True) as env:
+        await env.promote(env.nodes[1])
+        await env.nodes[0].start_standby()
+        await env.wait_for_sync_standby(env.primary)
+        env.spec.backup.CopyFrom(production.spec.backup)
+        env.spec.backup.read_only = True
+        yield env
+
+
+async def test_a_rehearsal_writes_nothing_to_the_repository_and_can_be_repeated() -> None:
+    async with database_with_backup() as (production, repository), new_servers(production) as copy:
+        await repository.wait_until_archived()
+        await production.primary.stop()
+        before = {path: path.stat().st_mtime_ns for path in repository.path.rglob("*")}
+        assert await restore(copy.primary, LATEST) == [0]
+        await write_segments(copy.primary, range(100, 104))
+        await fail_over(copy)
+        warning = await repository.wait_for_event(copy.primary, "BackupRepositoryUnusable")
+        assert has_message(warning, "postgresql_backup.read_only")
+        with pytest.raises(HasysError, match=pattern("postgresql_backup.read_only")):
+            await request_backup(copy.primary.replica.context, "full")
+        found = await prepare_primary(copy.primary.replica.context, copy.spec.backup, replace_archiving=False)
+        assert found["has_other_writer"]
+        assert {path: path.stat().st_mtime_ns for path in repository.path.rglob("*")} == before
+
+        await production.promote(production.primary)
+        await insert(production, 1)
+        await repository.wait_until_archived()
+        assert await restore(copy.primary, LATEST) == [0, 1]
+        await fail_over(copy)
+        assert await copy.primary.rows() == [0, 1]
+
+
+async def _run_careless_copy(repository: Repository) -> list[Path]:
+    """Restore with plain pgBackRest, write more WAL than production does, and return the files of the new timeline."""
+    env, data = repository.env, repository.env.directory / "restored"
+    await repository.wait_until_archived()
+    await repository.restore_rows()
+    statements = "".join(f"insert into r values ({row});\nselect pg_switch_wal();\n" for row in range(100, 108))
+    argv = [*setpriv_prefix("postgres"), env.bin_dir / "postgres", "--single", "-D", data, "-c", "wal_keep_size=1GB"]
+    await anyio.run_process([*argv, "postgres"], input=statements.encode(), cwd="/")
+    return sorted(data.glob(f"pg_wal/{env.store.record.line + 1:08X}*"))[:9]
+
+
+def _push(repository: Repository, files: list[Path]) -> None:
+    for file in files:
+        repository.pgbackrest("archive-push", f"--pg1-path={file.parents[1]}", str(file))
+
+
+async def test_production_avoids_a_timeline_that_a_copy_has_archived(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(recovery, "MAX_CLOCK_SKEW", timedelta())
+    async with database_with_backup() as (env, repository):
+        own = env.store.record.line
+        _push(repository, await _run_careless_copy(repository))
+        target = await insert(env, 1)
+        await env.primary.restart_agent()  # A new agent reads the repository at once.
+        warning = await repository.wait_for_event(env.primary, "BackupRepositoryUnusable")
+        assert has_message(warning, "postgresql_backup.foreign_timeline")
+        await repository.wait_until_archived()
+        async with new_servers(env) as new:
+            await assert_refused(new.primary, LATEST, "postgresql_restore.two_writers")
+            assert await restore(new.primary, RecoveryTarget(timeline=own)) == [0, 1]
+
+        former, standby = env.primary, env.sync_standby
+        await former.stop()
+        await env.promote(standby)
+        await former.start_standby()
+        assert env.store.record.line == own + 2
+        await insert(env, 2)
+        await repository.wait_until_archived()
+        assert await restore(env.primary, target) == [0, 1]
+
+
+async def test_a_restore_prefers_the_nodes_wal_to_that_of_a_copy_with_the_same_timeline() -> None:
+    async with database_with_backup() as (env, repository):
+        _push(repository, await _run_careless_copy(repository))
+        await insert(env, 1)
+        await fail_over(env)
+        await write_segments(env.primary, range(2, 3))
+        await insert(env, 3)
+        assert (await commit_restore(env.primary, LATEST)).archive_error
+        await env.promote(env.primary)
+        assert await env.primary.rows() == [0, 1, 2, 3]
 
 
 async def _rebuild_standby(env: Environment) -> str:
