@@ -583,7 +583,10 @@ class StandbyRole:
             raise
         self._slots.observe_primary(primary)
         self._wal_removed = is_wal_removed(position, primary)
-        if self._wal_removed or not is_ancestor(timeline, replayed, primary):
+        # After a restore onto new servers, the positions of the empty database may happen to fit the restored history.
+        control = await context.cluster.threads.run(control_data.read_control, context.cluster)
+        is_other_cluster = control is not None and control.system_id != primary.system_id
+        if is_other_cluster or self._wal_removed or not is_ancestor(timeline, replayed, primary):
             if await self._request_permission_to_modify(peer, primary):
                 self._rebuilt = False
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
