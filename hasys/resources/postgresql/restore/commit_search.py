@@ -91,7 +91,7 @@ class CommitSearch:
         with (
             suppress(FileNotFoundError),  # Red Hat ships pg_waldump in postgresql-contrib.
             subprocess.Popen(
-                argv,
+                list(map(str, argv)),
                 stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,
                 text=True,
