@@ -426,7 +426,7 @@ async def test_new_servers_restore_the_database_after_a_total_loss() -> None:
             await repository.wait_until_archived()
             await env.wait_until(lambda: not report(other).warning, 120, "a new backup has closed any gap")
             await env.wait_until(
-                lambda: len(list(repository.path.rglob("*.history"))) == env.store.record.line - 1, 120
+                lambda: len(list(repository.path.rglob("0*.history"))) == env.store.record.line - 1, 120
             )
             assert await repository.restore_rows() == [0, 1, 2, 4, 6]
 
