@@ -14,7 +14,7 @@ from tests.e2e.modules import red_hat_layout
 from tests.e2e.modules.red_hat_layout import EXISTING, LAYOUTS, RedHatPlay
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import lab_or_skip
-from tests.support.lab.instrumented import Cluster
+from tests.support.lab.instrumented import Cluster, RootDiskLab
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.timeout(900)
@@ -34,7 +34,7 @@ DNF = ("env", "HOME=/root", "dnf", "-y", "--releasever=9", "--nogpgcheck")
 @pytest.fixture
 def play(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[RedHatPlay]:
     monkeypatch.setattr(booted, "boot", red_hat_layout.boot)
-    with lab_or_skip() as lab, skip_without_systemd():
+    with lab_or_skip(RootDiskLab) as lab, skip_without_systemd():
         play = RedHatPlay(Cluster(lab), request.param)
         if missing := missing_packages([*play.packages, "dnf", "rpm"]):
             pytest.skip(f"needs {' '.join(missing)}: make modules")
