@@ -6,6 +6,7 @@ import ast
 import re
 import tomllib
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import click
@@ -68,6 +69,7 @@ def test_linked_files_exist(page: Path) -> None:
     assert [link for link in links if not (page.parent / link).exists()] == []
 
 
+@cache
 def _anchors(page: Path) -> set[str]:
     """Return the anchors that GitHub generates for the headings of a page, and the explicit ``<a name>`` anchors."""
     text = CODE_BLOCK.sub("", page.read_text("utf-8"))

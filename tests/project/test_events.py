@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ast
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 import pytest
@@ -22,10 +22,13 @@ CLIENT_PACKAGES = ("cli", "node", "workflows")
 """The packages in which the name of a reason is no evidence that the event is recorded."""
 
 
-def parsed_sources() -> Iterator[tuple[Path, ast.Module]]:
+def parsed_sources(words: Collection[str]) -> Iterator[tuple[Path, ast.Module]]:
+    """Yield the source files that contain one of the words."""
     for path in sorted(PACKAGE.rglob("*.py")):
         if "v1" not in path.relative_to(PACKAGE).parts and path.name != "events.py":
-            yield path, ast.parse(path.read_text("utf-8"))
+            text = path.read_text("utf-8")
+            if any(word in text for word in words):
+                yield path, ast.parse(text)
 
 
 def string_constants(node: ast.AST) -> set[str]:
@@ -57,7 +60,7 @@ def reasons_in_call(call: ast.Call, tables: dict[str, set[str]]) -> set[str]:
 
 def test_every_recorded_reason_is_declared() -> None:
     recorded = {}
-    for path, tree in parsed_sources():
+    for path, tree in parsed_sources([f"{name}(" for name in REASON_ARGUMENT_INDEX]):
         tables = {
             target.id: {c for value in node.value.values for c in string_constants(value)}
             for node in ast.walk(tree)
@@ -73,7 +76,8 @@ def test_every_recorded_reason_is_declared() -> None:
 
 
 def test_every_declared_reason_is_recorded() -> None:
-    trees = [tree for path, tree in parsed_sources() if path.relative_to(PACKAGE).parts[0] not in CLIENT_PACKAGES]
+    sources = parsed_sources([f'"{name}"' for name in CATALOG])
+    trees = [tree for path, tree in sources if path.relative_to(PACKAGE).parts[0] not in CLIENT_PACKAGES]
     literals = {c for tree in trees for c in string_constants(tree)}
     assert [name for name in CATALOG if name not in literals] == []
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 import sys
 from pathlib import Path
 
@@ -31,7 +32,10 @@ STARTUP_IMPORTERS = {
 
 def _lazy_imports(source: Path) -> set[str]:
     """Return the modules outside the standard library that are imported inside the functions of ``source``."""
-    tree = ast.parse(source.read_text("utf-8"))
+    text = source.read_text("utf-8")
+    if not re.search(r"^ +(import|from \S+ import) ", text, re.M):
+        return set()
+    tree = ast.parse(text)
     functions = [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
     modules = set()
     for node in (inner for function in functions for inner in ast.walk(function)):

@@ -32,6 +32,7 @@ def test_no_module_imports_test_module() -> None:
         (path.relative_to(ROOT).as_posix(), match[0])
         for directory in ("tests", "bench", "tools")
         for path in (ROOT / directory).rglob("*.py")
+        if re.search(r"(?<!def )\btest_", path.read_text("utf-8"))  # Parsing the other files would only take time.
         for name in _imported_modules(path)
         if (match := re.match(r"tests(\.\w+)*?\.test_\w+", name))
     }
