@@ -202,7 +202,7 @@ def _copy_ownership_and_acls(new: Path, old: Path, ownership: FileOwnership) -> 
         before = old.stat()
         uid, gid, mode = before.st_uid, before.st_gid, stat.S_IMODE(before.st_mode)
     except FileNotFoundError:
-        uid, gid, mode = 0, 0, 0o644
+        uid, gid, mode = os.geteuid(), os.getegid(), 0o644
     else:
         for name in (attribute for attribute in os.listxattr(old) if attribute != DIGEST_XATTR) if new != old else ():
             with suppress(OSError):  # This process may not be allowed to set it.

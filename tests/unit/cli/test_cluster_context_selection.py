@@ -11,6 +11,11 @@ from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message
 
 
+@pytest.fixture(autouse=True)
+def as_root(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+
+
 def write_settings(cluster: str) -> Path:
     """Write client settings where they are located on a member, and return their path."""
     directory = node_paths.CLUSTERS_DIR / cluster / "client"

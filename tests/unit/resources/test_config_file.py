@@ -86,6 +86,8 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeStore:
         return work(*args)  # virtual time does not wait for threads
 
     monkeypatch.setattr(to_thread, "run_sync", run_inline)
+    if os.geteuid() != 0:  # Only root has trusted attributes.
+        monkeypatch.setattr("hasys.resources.config_file.managed_file.DIGEST_XATTR", "user.hasys.digest")
     return FakeStore(tmp_path)
 
 
