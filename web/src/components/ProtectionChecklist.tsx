@@ -1,10 +1,11 @@
 import IconAlertTriangle from '@tabler/icons-react/icons/IconAlertTriangle'
 import IconCheck from '@tabler/icons-react/icons/IconCheck'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
-import type { Group } from '../generated/hasys/v1/objects_pb'
 import { hasLongBound, useFailoverText } from '../i18n/failoverText'
 import { useI18n } from '../i18n/format'
 import { canFailOver, isAutoFailoverOff } from '../state/health'
+import { getFailoverTrigger } from '../state/monitors'
+import type { GroupObjects } from '../state/objects'
 import type { Cluster } from '../state/snapshot'
 import classes from './ProtectionChecklist.module.css'
 
@@ -12,20 +13,20 @@ import classes from './ProtectionChecklist.module.css'
 export function ProtectionChecklist({
   cluster,
   view,
-  group,
+  stored,
 }: {
   cluster: Cluster
   view: GroupView
-  group?: Group
+  stored?: GroupObjects
 }) {
   const { t, duration } = useI18n()
   const failoverText = useFailoverText()
+  const group = stored?.group
   const node = cluster.nodes.get(view.active)
   const gates = group?.spec?.failover?.gates ?? []
   const closedGates = gates.filter((gate) =>
     view.monitors.some((monitor) => monitor.name === gate && monitor.state === 'Failed'),
   )
-  const failoverMonitors = view.monitors.filter((monitor) => /Failover/.test(monitor.action)).length
   const bound = view.failoverBound ? duration(view.failoverBound) : ''
   const checks: [boolean, string][] = [
     [cluster.view?.quorum ?? false, t(cluster.view?.quorum ? 'protection.quorum' : 'protection.noQuorum')],
@@ -33,15 +34,11 @@ export function ProtectionChecklist({
       canFailOver(view),
       canFailOver(view) ? failoverText.describeFailover(cluster.id, view) : failoverText.describeRisk(view),
     ],
-    [
-      !isAutoFailoverOff(view),
-      isAutoFailoverOff(view)
-        ? t('protection.manual')
-        : bound
-          ? t(hasLongBound(view) ? 'protection.limit' : 'protection.within', { time: bound })
-          : t('protection.auto'),
-    ],
   ]
+  if (isAutoFailoverOff(view)) checks.push([false, t('protection.manual')])
+  else if (!canFailOver(view)) checks.push([false, t('protection.unavailable')])
+  else if (!bound) checks.push([true, t('protection.auto')])
+  else checks.push([true, t(hasLongBound(view) ? 'protection.limit' : 'protection.within', { time: bound })])
   if (node) {
     checks.push(
       [
@@ -76,10 +73,16 @@ export function ProtectionChecklist({
         names: missing || needs.join(', '),
       }),
     ])
-  checks.push([
-    failoverMonitors > 0,
-    t(failoverMonitors ? 'protection.monitors' : 'protection.noMonitors', { count: failoverMonitors }),
-  ])
+  // The status has a row for each node that runs a monitor, and does not say what follows a restart.
+  if (stored) {
+    const triggers = stored.monitors.map((monitor) => getFailoverTrigger(monitor.spec))
+    const atOnce = triggers.filter((trigger) => trigger === 'atOnce').length
+    const afterRestarts = triggers.filter((trigger) => trigger === 'afterRestarts').length
+    if (atOnce) checks.push([canFailOver(view), t('protection.monitors', { count: atOnce })])
+    if (afterRestarts)
+      checks.push([canFailOver(view), t('protection.restartMonitors', { count: afterRestarts })])
+    if (!atOnce && !afterRestarts) checks.push([false, t('protection.noMonitors')])
+  }
   return (
     <ul className={classes.all}>
       {checks.map(([passed, text]) => (

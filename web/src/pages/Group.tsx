@@ -146,7 +146,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       <div className="tiles">
         {!isWithOtherManager(view) && (
           <Panel title={t('group.protection')}>
-            <ProtectionChecklist cluster={cluster} view={view} group={stored?.group} />
+            <ProtectionChecklist cluster={cluster} view={view} stored={stored} />
           </Panel>
         )}
         <Panel
