@@ -7,7 +7,7 @@ import { type ClusterNewsSchema, LiveSchema } from '../src/generated/hasys/manag
 import { getFormatter } from '../src/i18n/format'
 import { describeCauses, describeNextStep, describeTitle } from '../src/layout/alertText'
 import { FAILOVER_SHOWN_MS, getAlarmCauses, getAlerts, updateDueTimes } from '../src/state/alerts'
-import { applyMessage, EMPTY_SNAPSHOT } from '../src/state/snapshot'
+import { applyMessage, EMPTY_SNAPSHOT, getReach } from '../src/state/snapshot'
 
 const NOW = 1_780_000_000_000
 const t = await i18next.init({
@@ -61,7 +61,7 @@ test('under the policy safe, only a missing standby raises an alert', () => {
 test('500 groups with the same cause make one short alert', () => {
   const groups = Array.from({ length: 500 }, (_, index) => group(`g${100 + index}`, down))
   expect(textsOf(groups, { nodes: [{ name: 'n2', state: 'Lost' }] })).toEqual([
-    '500 groups are down',
+    '500 groups are down. n2 is down or unreachable',
     'g100, g101, g102, g103, g104 and 495 more — no node can run it',
     'Power on or reconnect n2. If that is not possible, force a failover.',
   ])
@@ -116,4 +116,26 @@ test('a new problem is shown after a delay, and one that the page loads with at 
   expect([...updateDueTimes(undefined, alerts, NOW).values()]).toEqual([0, NOW + 30_000])
   const due = updateDueTimes(new Map(), alerts, NOW)
   expect([...updateDueTimes(due, alerts, NOW + 1000).values()]).toEqual([NOW + 2000, NOW + 30_000])
+})
+
+test('a headline names the lost nodes that it concerns', () => {
+  const lost = (name: string) => ({ nodes: [{ name, state: 'Lost' }] })
+  const groups = [group('web', { redundant: false })]
+  expect(textsOf(groups, lost('n2'))[0]).toBe(
+    'n2 is down or unreachable. web would not survive a node failure',
+  )
+  expect(textsOf(groups, lost('n9'))[0]).toBe('web would not survive a node failure')
+  expect(textsOf([], lost('n9'))[0]).toBe('n9 is down or unreachable. Cluster shop has lost a node')
+})
+
+test('the data is live only as far as the clusters respond', () => {
+  const silent = snapshotOf([], { trouble: 'no route' })
+  const withCluster = (role: string) =>
+    applyMessage(silent, create(LiveSchema, { clusters: [{ id: 'lab', role }] }))
+  expect(getReach(EMPTY_SNAPSHOT)).toBe('connecting')
+  expect(getReach({ ...EMPTY_SNAPSHOT, time: NOW })).toBe('live')
+  expect(getReach(snapshotOf([]))).toBe('live')
+  expect(getReach(silent)).toBe('noResponse')
+  expect(getReach(withCluster('Viewer'))).toBe('partlyLive')
+  expect(getReach(withCluster(''))).toBe('noResponse')
 })

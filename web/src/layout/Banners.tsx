@@ -4,7 +4,7 @@ import IconPlugConnectedX from '@tabler/icons-react/icons/IconPlugConnectedX'
 import { useLocation } from 'wouter'
 import { useI18n } from '../i18n/format'
 import { useIsStale, useSnapshot, useSnapshotAge } from '../state/liveStore'
-import { isUnreachable } from '../state/snapshot'
+import { getReach, isUnreachable } from '../state/snapshot'
 import { useVisitor } from '../state/visitor'
 import { AlarmSound } from './AlarmSound'
 import { AlertBanners } from './AlertBanners'
@@ -15,16 +15,18 @@ import { useAlerts } from './useAlerts'
 import { useDesktopNotifications } from './useDesktopNotifications'
 import { useTabAlert } from './useTabAlert'
 
+const REACH_CONDITIONS = { connecting: 'silent', live: 'well', partlyLive: 'alone', noResponse: 'failed' }
+
 /** Show in the header whether the data is live, or else how old it is. */
 export function LiveIndicator() {
   const { t } = useI18n()
   const age = useSnapshotAge()
-  const connected = useSnapshot().time > 0
-  const text = age ? t('layout.old', { count: age }) : t(connected ? 'layout.live' : 'layout.connecting')
+  const reach = getReach(useSnapshot())
+  const text = age ? t('layout.old', { count: age }) : t(`layout.${reach}`)
   return (
     <span
       className={classes.freshness}
-      data-health={age ? 'alone' : connected ? 'well' : 'silent'}
+      data-health={age ? 'alone' : REACH_CONDITIONS[reach]}
       title={t('layout.liveHelp')}
     >
       <span className={classes.dot} />

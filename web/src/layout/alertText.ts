@@ -21,7 +21,24 @@ export const getLastFailoverTime = (alert: Alert) => Math.max(0, ...alert.rows.m
 /** Return whether the alert is about the cluster as a whole. */
 export const isClusterAlert = ({ kind }: Alert) => ['sites', 'quorum', 'unreachable', 'nodes'].includes(kind)
 
-export function describeTitle(alert: Alert, now: number, { t, ago }: I18n): string {
+/** Return the lost nodes that the alert concerns. */
+function getAffectedNodes({ kind, cluster, rows }: Alert): string[] {
+  return getLostNodes(cluster).filter(
+    (node) => kind === 'nodes' || rows.some(({ view }) => node in view.nodes || node in view.hindered),
+  )
+}
+
+/** Return the headline. It names the lost nodes, which may be running behind a broken link. */
+export function describeTitle(alert: Alert, now: number, i18n: I18n): string {
+  const problem = describeProblem(alert, now, i18n)
+  const lost = ['down', 'degraded', 'alone', 'nodes'].includes(alert.kind) ? getAffectedNodes(alert) : []
+  if (!lost.length) return problem
+  const nodes = i18n.t('alert.nodesDown', { count: lost.length, names: listNames(lost, i18n) })
+  // A browser tab shows only the first words, so the worse news comes first.
+  return alert.kind === 'down' ? `${problem}. ${nodes}` : `${nodes}. ${problem}`
+}
+
+function describeProblem(alert: Alert, now: number, { t, ago }: I18n): string {
   const { kind, cluster, rows } = alert
   if (isClusterAlert(alert)) return t(`alert.${kind}`, { cluster: cluster.name })
   const age = kind === 'failover' ? ago(now - getLastFailoverTime(alert)) || t('alert.justNow') : ''
@@ -77,12 +94,11 @@ export function describeCauses(alert: Alert, i18n: I18n): string[] {
 }
 
 /** Return the recommended action, or an empty string if none is needed. */
-export function describeNextStep({ kind, cluster, rows }: Alert, i18n: I18n): string {
+export function describeNextStep(alert: Alert, i18n: I18n): string {
+  const { kind, rows } = alert
   const { t } = i18n
   if (kind === 'failover') return ''
-  const lost = getLostNodes(cluster).filter(
-    (node) => kind === 'nodes' || rows.some(({ view }) => node in view.nodes || node in view.hindered),
-  )
+  const lost = getAffectedNodes(alert)
   const names = listNames(lost, i18n)
   if (kind === 'down' && rows.some(({ view }) => view.phase === 'Failed')) return t('alert.downNextRetry')
   if ((kind === 'down' || kind === 'alone') && names) {

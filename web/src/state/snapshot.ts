@@ -109,3 +109,11 @@ export function isAccessDenied(cluster: Cluster): boolean {
 export function isUnreachable(cluster: Cluster): boolean {
   return !isAccessDenied(cluster) && (cluster.error !== '' || cluster.lastSeen !== undefined)
 }
+
+/** Return how much of the snapshot is current. The manager keeps sending messages while its clusters are off. */
+export function getReach(snapshot: Snapshot): 'connecting' | 'live' | 'partlyLive' | 'noResponse' {
+  if (!snapshot.time) return 'connecting'
+  const visible = [...snapshot.clusters.values()].filter((cluster) => !isAccessDenied(cluster))
+  if (!visible.some(isUnreachable)) return 'live'
+  return visible.every(isUnreachable) ? 'noResponse' : 'partlyLive'
+}
