@@ -264,7 +264,7 @@ function useColumns(
       (hasManyClusters || hasBusinessGroups) && {
         id: 'place',
         header: t(hasBusinessGroups ? 'overview.businessCluster' : 'common.cluster'),
-        width: 150,
+        width: hasBusinessGroups ? 190 : 150,
         minViewport: 1200,
         sortValue: getLocation,
         cell: (row) => <span className="quiet">{getLocation(row)}</span>,

@@ -76,7 +76,9 @@ export function Step({ data, selected }: NodeProps<StepNode>) {
       <button type="button" className={classes.open}>
         <Icon size={22} aria-hidden />
         <span>
-          <b className="one-line">{data.name}</b>
+          <b className={classes.name} title={data.name}>
+            {data.name}
+          </b>
           <span className="quiet small one-line">
             {t(`kind.${data.kind}`, { defaultValue: data.kind })} ·{' '}
             {data.changed
