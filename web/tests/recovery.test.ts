@@ -7,6 +7,7 @@ import {
   ResourceViewSchema,
 } from '../src/generated/hasys/v1/api_pb'
 import { GroupSchema, type GroupStatusSchema } from '../src/generated/hasys/v1/objects_pb'
+import { DISPLAY_NAME_LABEL, fullName } from '../src/state/displayName'
 import {
   getOverrideNodes,
   getRebuildNodes,
@@ -92,4 +93,9 @@ test('a connected DRBD volume needs no reconnection', () => {
     return mayBeStandAlone({ nodes: new Map([['n1', node]]) }, { ...web, nodes: { n1: 'Active' } })
   }
   expect([check('Connected'), check('StandAlone')]).toEqual([false, true])
+})
+
+test('a group is listed with the name that its confirmation asks for', () => {
+  expect(fullName('crm', { [DISPLAY_NAME_LABEL]: '고객 DB' })).toBe('고객 DB (crm)')
+  expect(fullName('crm')).toBe('crm')
 })

@@ -13,7 +13,7 @@ import { SitesPanel } from '../components/recovery/SitesPanel'
 import { Consistency, type GroupView, Resources } from '../generated/hasys/v1/api_pb'
 import type { Group } from '../generated/hasys/v1/objects_pb'
 import { useI18n } from '../i18n/format'
-import { displayName } from '../state/displayName'
+import { fullName } from '../state/displayName'
 import { getGroupCondition } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
 import {
@@ -181,7 +181,7 @@ function GroupRow({ cluster, view, stored, allowed }: GroupRowProps) {
       <div>
         <div className="row wrap">
           <Link href={groupPath(cluster.id, view.name)} className="name">
-            {displayName(view.name, view.labels)}
+            {fullName(view.name, view.labels)}
           </Link>
           <Health condition={getGroupCondition(view)} />
         </div>

@@ -9,3 +9,9 @@ type Labels = Readonly<Record<string, string>>
 export function displayName(name: string, labels?: Labels): string {
   return labels?.[DISPLAY_NAME_LABEL]?.trim() || name
 }
+
+/** Return the display name together with the technical name, for a place where the user must type the latter. */
+export function fullName(name: string, labels?: Labels): string {
+  const shown = displayName(name, labels)
+  return shown === name ? name : `${shown} (${name})`
+}

@@ -3,6 +3,7 @@ import { useState } from 'react'
 import type { GroupView } from '../../generated/hasys/v1/api_pb'
 import type { Group } from '../../generated/hasys/v1/objects_pb'
 import { useI18n } from '../../i18n/format'
+import { fullName } from '../../state/displayName'
 import { getOverrideNodes, getRecordedReplicaState, isResponding } from '../../state/recovery'
 import type { Cluster } from '../../state/snapshot'
 import { NodeChoice, TaskButton, useNodeChoice } from './TaskButton'
@@ -53,7 +54,7 @@ export function StartOverrideButton({ cluster, view, stored, onStarted }: StartO
       }}
       button={{ variant: 'filled', color: 'red', size: 'sm' }}
     >
-      <Alert color="red">{t('recovery.overrideDanger', { group })}</Alert>
+      <Alert color="red">{t('recovery.overrideDanger', { group: fullName(group, view.labels) })}</Alert>
       <NodeChoice label={t('action.node')} nodes={nodes} value={node} onChange={setNode} />
       <p className={replica === 'outdated' ? 'warn' : undefined}>{t(`recovery.${replica}`, { node })}</p>
       <TextInput
