@@ -26,7 +26,7 @@ pytestmark = [
 ]
 
 SERVERS = (f"{NET}.11", f"{NET}.12")
-FIRST_SERVER_EXCLUDED = "ServerLeftOut " + english(
+FIRST_SERVER_EXCLUDED = f"ServerLeftOut {SERVERS[0]}:{PORT}: " + english(
     "check.connection_failed", target=english("check.tcp_target", host=SERVERS[0], port=PORT)
 )
 

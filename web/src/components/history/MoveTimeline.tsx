@@ -2,7 +2,14 @@ import type { Mark } from '../../generated/hasys/manager/v1/manager_pb'
 import { useI18n } from '../../i18n/format'
 import classes from './MoveTimeline.module.css'
 
-const FAILURE_REASONS = ['GroupFailed', 'GroupBlocked', 'ResourceFailed', 'MonitorFailed', 'Fenced', 'GroupDown']
+const FAILURE_REASONS = [
+  'GroupFailed',
+  'GroupBlocked',
+  'ResourceFailed',
+  'MonitorFailed',
+  'Fenced',
+  'GroupDown',
+]
 const SUCCESS_REASONS = ['GroupRunning', 'GroupDegraded', 'FirstAnswer']
 
 const toMilliseconds = (time: Mark['begin']) => (time ? Number(time.seconds) * 1000 + time.nanos / 1e6 : 0)
