@@ -87,7 +87,8 @@ def store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeStore:
 
     monkeypatch.setattr(to_thread, "run_sync", run_inline)
     if os.geteuid() != 0:  # Only root has trusted attributes.
-        monkeypatch.setattr("hasys.resources.config_file.managed_file.DIGEST_XATTR", "user.hasys.digest")
+        for name in ("DIGEST_XATTR", "HISTORY_XATTR"):
+            monkeypatch.setattr(f"hasys.resources.config_file.managed_file.{name}", f"user.{name}")
     return FakeStore(tmp_path)
 
 
