@@ -25,7 +25,7 @@ def wait_for_reason(service: PromotableService, text: str) -> None:
 
 
 def test_outdated_redis_is_promoted_only_if_an_operator_accepts_the_loss() -> None:
-    with promotable_service(Redis()) as service:
+    with promotable_service(Redis(syncs_each_write=True)) as service:
         cluster, lab, group = service.cluster, service.lab, service.group
         cluster.apply(service.manifest())
         service.wait_settled()

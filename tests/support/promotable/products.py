@@ -86,8 +86,9 @@ class Redis(Product):
     process_names = ("redis-server",)
     directories = ("/etc/redis", "/var/lib/redis")
 
-    def __init__(self, *, is_persistent: bool = True) -> None:
+    def __init__(self, *, is_persistent: bool = True, syncs_each_write: bool = False) -> None:
         self._config = _REDIS_CONFIG + (_REDIS_PERSISTENCE if is_persistent else _REDIS_NO_PERSISTENCE)
+        self._config += "appendfsync always\n" if syncs_each_write else ""
 
     def install(self, machine: Machine) -> None:
         Path(machine.devices["/etc/redis"], "redis.conf").write_text(self._config)
