@@ -543,7 +543,8 @@ _REASONS = (
     ),
     EventReason(
         "InstanceFailed", W, "the instance of {resource} on {node} failed: {cause}",
-        meaning="An unpromoted instance of a promotable OCF resource did not start, or failed its monitor action.",
+        meaning="An unpromoted instance of a promotable OCF resource did not start, failed its monitor action, or "
+        "does not receive or apply the writes of its primary. In the last case, hasys waits and does not restart it.",
         advice="Fix the problem in the message. hasys keeps restarting the instance while there is a primary.",
     ),
     EventReason(
