@@ -418,7 +418,8 @@ def _execute_or_override_quorum(spec: pb.OperationSpec, timeout: float, *, yes: 
 
         active = spec.role != "standby"
         request = OverrideRequest(spec.group, spec.node, active, spec.reason, yes, timeout, spec.accept_loss)
-        override_quorum(request, error)
+        # The reworded error says that the operation requires a majority, which is not true of an override.
+        override_quorum(request, error.__cause__ if isinstance(error.__cause__, NoMajority) else error)
 
 
 def _execute(spec: pb.OperationSpec, timeout: float) -> None:
@@ -467,7 +468,7 @@ def reword_operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
                 operation=description,
                 error=compat.strip_quorum_loss_prefix(str(error)),
             )
-        ) from None
+        ) from error
     except Unavailable as error:
         raise Unavailable(
             msg(

@@ -64,6 +64,11 @@ def test_override_without_terminal_requires_yes_and_warns_of_the_risk(hasys: Run
     assert has_message(result.stderr, "cli_failover.not_confirmed")
 
 
+def test_override_states_the_loss_of_quorum_once(hasys: Run, no_quorum: Path) -> None:
+    first_line = hasys("failover", "web", "--force", "--to", "n1").stderr.splitlines()[0]
+    assert first_line == english("cli_failover.no_majority", cause="1 of 3 voters see each other (this one)")
+
+
 def test_override_reports_unresponsive_guard(hasys: Run, no_quorum: Path) -> None:
     result = hasys(*RESOLVE, "--yes")
     assert result.exit_code == 1
