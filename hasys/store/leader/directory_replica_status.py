@@ -51,15 +51,19 @@ def replica_views(
             for node in nodes
         )
         return
+    is_serving = primary is not None and primary.state == "Writing" and not _is_lost(record.writer, view)
     for node in nodes:
         report, progress = reports.get(node), secondaries.get(node)
-        node_view = view.nodes.get(node) if view is not None else None
-        lost = node_view is not None and view is not None and condition_of(node_view, view).is_lost
+        lost = _is_lost(node, view)
         modified = report is not None and report.directory.notes.modified
         replica, why = api.CopyView(node=node), ""
-        if node == record.writer and report is not None and report.state == "Writing" and not lost:
+        if node == record.writer and is_serving:
             replica.state = "Writing"
-        elif node in record.members and (lost or report is None or not _is_unusable(report, record.members[node])):
+        elif node in record.members and lost:
+            # An idle primary drops a lost replica only at its next write. Without a primary, the state has to show
+            # which node to power on.
+            replica.state, why = "Unknown" if is_serving else "InStep", _NODE_LOST
+        elif node in record.members and (report is None or not _is_unusable(report, record.members[node])):
             replica.state = "InStep"
         elif progress is not None and progress.far and progress.HasField("until") and not modified:
             replica.state, why = "Following", _NODE_LOST if lost else get_prose(progress, "why")
@@ -80,6 +84,10 @@ def replica_views(
             _add_resync_progress(replica, progress, primary.directory.listed if primary is not None else 0)
         replica.why, replica.codes = why, encode_codes(why)
         yield replica
+
+
+def _is_lost(node: str, view: ClusterView | None) -> bool:
+    return view is not None and node in view.nodes and condition_of(view.nodes[node], view).is_lost
 
 
 def _is_unusable(report: pb.CopyStatus, incarnation: str) -> bool:
@@ -192,6 +200,13 @@ def _describe_replica_problem(replica: api.CopyView) -> str:
         return remaining + rate + eta + cause
     if replica.state == "Broken":
         return msg("replica_status.unusable", "{node} has no usable replica: {reason}", node=replica.node, reason=why)
+    if replica.state == "Unknown" and why:
+        return msg(
+            "replica_status.unknown",
+            "the state of the replica on {node} is unknown: {reason}",
+            node=replica.node,
+            reason=why,
+        )
     if replica.state == "Unknown":
         return msg("replica_status.unreported", "{node} has not reported its replica yet", node=replica.node)
     if replica.state == "Following":
