@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.cluster_view import ClusterView, Group, Node
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import (
@@ -303,6 +303,25 @@ def _was_never_primary(node: str, group: Group, view: ClusterView) -> bool:
     return bool(reports) and all(metadata is None or metadata.copies.writer != node for metadata in reports)
 
 
+def _report_deadline(node: Node, view: ClusterView) -> float:
+    """Return the time until which the choice of a rebooted replica waits for this node's report."""
+    if has_recent_contact(node, view):  # It has just booted. Continuing without it would report a false loss.
+        return view.leader_since + max(REPORT_GRACE_SECONDS, view.timing.failover_bound)
+    return max(node_timeout_start_time(node, view), view.leader_since) + view.timing.failover_bound
+
+
+def is_choice_pending(node: str, incarnation: str, group: Group, view: ClusterView) -> bool:
+    """Return whether this node's rebooted replica cannot start yet, but the leader may be about to permit it."""
+    record = group.record.directories
+    if node not in record.members or record.permitted or record.can_serve(node, incarnation):
+        return False
+    if record.in_sync_nodes(current_incarnations(group, view)):
+        return False
+    # The margin lets the decision that is due at the deadline reach the store.
+    members = (view.nodes[name] for name in record.members if name in view.nodes)
+    return any(view.now < _report_deadline(member, view) + REPORT_DELAY_SECONDS for member in members)
+
+
 def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> None:
     """Permit the best rebooted replica to start once the unreachable members of the set have timed out."""
     record, view = group.record.directories, builder.view
@@ -323,11 +342,7 @@ def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> Non
     if not usable:
         return
     for node in unreported:
-        if has_recent_contact(node, view):  # It has just booted. Continuing without it would report a false loss.
-            deadline = view.leader_since + max(REPORT_GRACE_SECONDS, view.timing.failover_bound)
-        else:
-            deadline = max(node_timeout_start_time(node, view), view.leader_since) + view.timing.failover_bound
-        if not builder.check_deadline_or_schedule(deadline):
+        if not builder.check_deadline_or_schedule(_report_deadline(node, view)):
             return
     last, doubtful = (
         group.assignment.current_or_last_node,

@@ -19,7 +19,7 @@ from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.in_sync_set import Add, Begin, Change, Drop, GiveBack, Report, Settle, apply_change
-from hasys.placement.directory_replica_eligibility import may_peer_have_diverged
+from hasys.placement.directory_replica_eligibility import is_choice_pending, may_peer_have_diverged
 from hasys.store.record_conversion import group_record, in_sync_set_of, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
@@ -27,10 +27,10 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class PeerReports:
-    """Holds back a new primary of two nodes until the leader knows whether the other node has continued alone.
+    """Holds back a new primary until the leader knows enough about the other replicas.
 
-    A node takes over only while there is no leader, so a report that an earlier leader stored proves nothing. The agent
-    of the other node repeats its report for as long as a new primary is due.
+    One of two nodes takes over only while there is no leader, so a report that an earlier leader stored proves nothing.
+    The agent of the other node repeats its report for as long as a new primary is due.
     """
 
     def __init__(self) -> None:
@@ -50,7 +50,14 @@ class PeerReports:
 
         ``level`` is the cluster level. Older agents do not repeat their reports.
         """
-        if view is None or not view.two_node_takeover or (group := view.groups.get(request.group)) is None:
+        if view is None or (group := view.groups.get(request.group)) is None:
+            return
+        # A final refusal would count as a failure of the node, although the leader has yet to decide.
+        if is_choice_pending(request.node, request.begin.life, group, view):
+            raise Refused(
+                msg("agent_directory.waiting_for_choice", "waiting to learn which replica has the latest writes")
+            )
+        if not view.two_node_takeover:
             return
         record, leaderships = group.record.directories, self._leaderships.get(group.name, {})
         is_awaited = (
@@ -66,6 +73,14 @@ class PeerReports:
             raise Refused(
                 msg("agent_directory.waiting_for_peer", "waiting to learn whether the other node wrote without quorum")
             )
+
+
+def needs_permission(request: api_pb2.ChangeCopySetRequest, machine: ClusterStateMachine) -> bool:
+    """Return whether the replica that asks to become the primary is neither in sync nor permitted to start."""
+    group = machine.group(request.group)
+    if group is None:
+        return False
+    return not in_sync_set_of(group.status.directories).can_serve(request.node, request.begin.life)
 
 
 def plan_in_sync_set_change(

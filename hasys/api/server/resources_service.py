@@ -25,7 +25,7 @@ from hasys.api.server.call_context import CallContext, CommandWriter, committed_
 from hasys.api.server.config_audit_events import audit_event_mutations, has_same_spec
 from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
 from hasys.api.server.event_list import count_expired_after_cursor, select_events
-from hasys.api.server.in_sync_set_updates import PeerReports, plan_in_sync_set_change
+from hasys.api.server.in_sync_set_updates import PeerReports, needs_permission, plan_in_sync_set_change
 from hasys.api.server.major_version_updates import is_version_change, plan_version_change
 from hasys.api.server.promotion_updates import plan_promotion_change
 from hasys.api.server.replica_record_updates import plan_record_change, plan_record_replacement
@@ -424,7 +424,7 @@ class ResourcesService:
             return api_pb2.ChangeCopySetResponse(copies=group.status.directories)
 
         async def write(part: int) -> api_pb2.ChangeCopySetResponse:
-            if self._policy.mode.policy and request.HasField("begin"):
+            if request.HasField("begin") and (self._policy.mode.policy or needs_permission(request, self._machine)):
                 self._peer_reports.check(request, self._get_view(), self._machine.cluster_level)
             mutation, response = plan_in_sync_set_change(request, self._machine, self._policy)
             if mutation is not None:
