@@ -25,7 +25,7 @@ CLIENT_PACKAGES = ("cli", "node", "workflows")
 def parsed_sources(words: Collection[str]) -> Iterator[tuple[Path, ast.Module]]:
     """Yield the source files that contain one of the words."""
     for path in sorted(PACKAGE.rglob("*.py")):
-        if "v1" not in path.relative_to(PACKAGE).parts and path.name != "events.py":
+        if "v1" not in path.relative_to(PACKAGE).parts and path.name != "event_catalog.py":
             text = path.read_text("utf-8")
             if any(word in text for word in words):
                 yield path, ast.parse(text)
