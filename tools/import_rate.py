@@ -69,6 +69,7 @@ def translate(product: str, path: Path, include_inactive: bool) -> ImportResult:
         result = keepalived.translate(text, NODES)
         if not keepalived.has_service(result):
             raise Refused("it has no virtual address that can be imported")
+        result.check_equivalent()
         return result
     cluster = translate_pacemaker(text, include_inactive)
     if not cluster.has_groups:
