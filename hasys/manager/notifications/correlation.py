@@ -53,7 +53,7 @@ class ClusterIncidents:
         self._cluster, self._aggregators, self._now = cluster, aggregators, now
         self._members = {node.name: node for node in cluster.state.nodes()}
         self._nodes = {item.incident.node: item for item in aggregators if not item.incident.group}
-        self._whole = self._nodes.pop("", None) or IncidentAggregator(pb.Incident())
+        self._whole = self._nodes.pop("", IncidentAggregator(pb.Incident()))
 
     # ------------------------------------------------------------ expected events
     def classify_events(self) -> list[IncidentAggregator]:
