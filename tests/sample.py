@@ -25,7 +25,11 @@ CHOSEN = {
     "modules": ("test_three_commands.py::*mariadb*", "test_kvm.py::*", "test_ocf_modules.py::*"),
     "monitoring": ("test_alerts.py::*",),
     "packages": ("test_package_managers.py::*dnf-bullseye*",),
-    "promotable": ("test_faults.py::*mariadb*",),
+    "promotable": (
+        "test_relay_log.py::test_failover_waits_*",
+        "test_relay_log.py::test_standby_that_has_lost_*",
+        "test_relay_log.py::test_primary_without_a_standby_*",
+    ),
     "sdk": ("test_examples.py::*",),
     "shares": ("test_nfs.py::*", "test_smb.py::*", "test_netbios.py::test_name_follows_*"),
     "vm": (
@@ -38,7 +42,12 @@ CHOSEN = {
     "windows": ("test_wine.py::*",),
 }
 """Patterns of node ids, by their directory in tests/e2e."""
-ADDED: tuple[str, ...] = ()
+ADDED = (
+    "e2e/adoption/test_keepalived_difference.py::test_same_things_run_*",
+    "integration/postgresql/kernel/test_base_backup.py::test_a_base_backup_*",
+    "integration/postgresql/kernel/test_restore.py::test_a_time_excludes_*",
+    "integration/postgresql/kernel/test_restore.py::test_a_rehearsal_*",
+)
 """Further patterns below tests/, for tests that guard against a loss of data and are not the first of their file."""
 PATTERNS = (
     *(f"tests/e2e/{directory}/{pattern}" for directory, patterns in CHOSEN.items() for pattern in patterns),
