@@ -163,9 +163,7 @@ class Pair:
         return machine
 
     def install_software(self, machine: Machine, *, starts: bool = False) -> None:
-        (machine.disk / "srv" / "local").mkdir(parents=True)
-        machine.devices[replicated_directory.PATH] = str(machine.disk / "srv")
-        machine.run("mount", "--bind", str(machine.disk / "srv"), replicated_directory.PATH)
+        replicated_directory.mount_disk(machine)
         if self.has_database:
             postgresql_versions.install(machine, starts=starts)
 

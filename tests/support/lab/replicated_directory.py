@@ -14,6 +14,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
+from tests.support.lab.volatile_machine import VolatileMachine
 
 PATH = "/srv"
 """The replicated directory. It exists and is empty on every Debian system, and each lab machine gets its own."""
@@ -119,13 +120,20 @@ def manifest(address: str = VIP, **directory_spec: Any) -> str:
 
 
 def mount_node_disks(cluster: Cluster) -> None:
-    """Give each node its own directory at :data:`PATH`. The mount also returns after a reboot."""
     for name in cluster.nodes:
-        machine = cluster.machine(name)
-        backing_dir = machine.disk / "srv"
-        (backing_dir / "local").mkdir(parents=True)
-        machine.devices[PATH] = str(backing_dir)
-        machine.run("mount", "--bind", str(backing_dir), PATH)
+        mount_disk(cluster.machine(name))
+
+
+def mount_disk(machine: Machine) -> None:
+    """Give a machine its own directory at :data:`PATH`. The mount also returns after a reboot."""
+    backing_dir = machine.disk / "srv"
+    (backing_dir / "local").mkdir(parents=True)
+    machine.devices[PATH] = str(backing_dir)
+    machine.run("mount", "--bind", str(backing_dir), PATH)
+    if isinstance(machine, VolatileMachine):
+        # The servers acknowledge unsynced writes, to show that these are replicated too. A power cut of the last
+        # replica would rightly lose them. The life-cycle test syncs every write, and spares no file.
+        machine.spared.append(backing_dir / "journal")
 
 
 @contextmanager

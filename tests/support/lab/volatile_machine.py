@@ -21,6 +21,8 @@ class VolatileMachine(Machine):
     separate so that nothing but hasys syncs it while the machine runs.
     """
 
+    spared: list[Path] = field(default_factory=list, init=False)
+    """The files that keep their unsynced writes."""
     _disks: dict[Path, VolatileDisk] = field(default_factory=dict, init=False)
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
 
@@ -57,8 +59,9 @@ class VolatileMachine(Machine):
         with self._lock, ExitStack() as stack:
             if self.on and not (self.root / "run/halt").exists():  # A graceful shutdown loses nothing.
                 (self.cgroup / "cgroup.freeze").write_text("1")  # No process may react to the errors of its disk.
-                if (settings := self._member_dir / "node.yaml").exists():  # Tests edit it from the host.
-                    run("sync", str(settings))
+                # Tests edit node.yaml from the host.
+                if files := [str(file) for file in (self._member_dir / "node.yaml", *self.spared) if file.is_file()]:
+                    run("sync", *files)
                 for disk in self._disks.values():
                     if not _has_mounts_below(disk.path):
                         stack.enter_context(disk.power_cut())
