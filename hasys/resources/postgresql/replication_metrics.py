@@ -53,6 +53,8 @@ async def report_replication_metrics(context: ReplicaContext, peers: Callable[[]
                 except QueryFailed:  # The role reports why the server does not answer.
                     details = pb.PostgreSQLReplica()
                 details.timeline = timeline
+                if context.get_spec().backup.read_only:  # The archiver succeeds, but stores nothing.
+                    details.archiver.CopyFrom(pb.PostgreSQLArchiver(state="Off"))
             else:
                 session.close()
             context.details.set(_PART, details)

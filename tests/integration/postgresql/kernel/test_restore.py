@@ -419,6 +419,7 @@ async def test_new_servers_restore_the_database_after_a_total_loss() -> None:
             await fail_over(env)
             assert await other.rows() == [0, 1, 2, 4]
 
+            await env.wait_until(lambda: other.replica.details.merged().archiver.state == "Off")
             env.spec.backup.read_only = False
             repository.env = env
             await env.wait_until(lambda: bool(report(other).system))
