@@ -3645,6 +3645,7 @@ class PostgreSQLSpec(_message.Message):
     ON_START_FAILURE_FIELD_NUMBER: _builtins.int
     SHARED_CONFIG_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
+    READ_ONLY_STANZAS_FIELD_NUMBER: _builtins.int
     REPLICATION_FIELD_NUMBER: _builtins.int
     MAX_LAG_FIELD_NUMBER: _builtins.int
     REMOTE_SYNCHRONOUS_FIELD_NUMBER: _builtins.int
@@ -3673,6 +3674,10 @@ class PostgreSQLSpec(_message.Message):
         """Archives the WAL and takes scheduled backups with pgBackRest."""
 
     @_builtins.property
+    def read_only_stanzas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The stanzas for which `backup.readOnly` stays set until the group takes them over. hasys maintains this list, and ignores it in a manifest."""
+
+    @_builtins.property
     def max_lag(self) -> _duration_pb2.Duration:
         """With Asynchronous, how far a standby may be behind and still take over. 10s if absent."""
 
@@ -3692,6 +3697,7 @@ class PostgreSQLSpec(_message.Message):
         on_start_failure: Global___OnFailure.ValueType = ...,
         shared_config: _builtins.bool = ...,
         backup: Global___PostgreSQLBackup | None = ...,
+        read_only_stanzas: _abc.Iterable[_builtins.str] | None = ...,
         replication: Global___PostgreSQLSpec.Replication.ValueType = ...,
         max_lag: _duration_pb2.Duration | None = ...,
         remote_synchronous: Global___PostgreSQLSpec.RemoteSynchronous.ValueType | None = ...,
@@ -3699,7 +3705,7 @@ class PostgreSQLSpec(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "backup", b"backup", "max_lag", b"max_lag", "patroni_checks", b"patroni_checks", "remote_synchronous", b"remote_synchronous", "restart", b"restart"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "after", b"after", "alone", b"alone", "backup", b"backup", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "max_lag", b"max_lag", "on_start_failure", b"on_start_failure", "patroni_checks", b"patroni_checks", "remote_synchronous", b"remote_synchronous", "replication", b"replication", "restart", b"restart", "shared_config", b"shared_config"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous", "after", b"after", "alone", b"alone", "backup", b"backup", "clients", b"clients", "cluster", b"cluster", "first_copy", b"first_copy", "max_lag", b"max_lag", "on_start_failure", b"on_start_failure", "patroni_checks", b"patroni_checks", "read_only_stanzas", b"read_only_stanzas", "remote_synchronous", b"remote_synchronous", "replication", b"replication", "restart", b"restart", "shared_config", b"shared_config"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__remote_synchronous: _TypeAlias = _typing.Literal["remote_synchronous"]  # noqa: Y015
     _WhichOneofArgType__remote_synchronous: _TypeAlias = _typing.Literal["_remote_synchronous", b"_remote_synchronous"]  # noqa: Y015

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.field_rules import fill_defaults
+from hasys.api.schema.postgresql_stanzas import stanza_key
 from hasys.model import cluster_level
 from hasys.model import postgresql_backup_actions as actions
 from hasys.model.coded_messages import msg
@@ -65,9 +66,10 @@ async def set_up_backups(
     found = json.loads(
         await request_on_node(cluster, database, primary, actions.PREPARE, *arguments, timeout=CHECK_TIMEOUT_SECONDS)
     )
+    is_remembered = stanza_key(spec) in database.resource.spec.read_only_stanzas
     if read_only is None and location != _location(previous):
-        read_only = _must_only_read(spec, found, database.level)
-    if read_only is not None and read_only != spec.read_only:
+        read_only = is_remembered or _must_only_read(spec, found, database.level)
+    if read_only is not None and (is_remembered or read_only != spec.read_only):
         spec.read_only = read_only
     for replica in (replica for replica in view.replicas if replica.node != primary):
         if replica.state == "Unknown":
@@ -89,7 +91,7 @@ async def set_up_backups(
                 ) from None
             warn(str(e))
     # Backups that hasys has not taken are deleted only at the administrator's request.
-    is_new = not (previous.stanza or found["backups"] or found["is_foreign"])
+    is_new = not (previous.stanza or is_remembered or found["backups"] or found["is_foreign"])
     if is_new and spec.repository and not spec.config:
         spec.keep_full = DEFAULT_KEEP_FULL
         change(spec)  # The administrator's value takes precedence.

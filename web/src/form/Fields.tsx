@@ -40,6 +40,7 @@ const RARELY_USED = new Set([
   'onStartFailure',
   'options',
   'patroniChecks',
+  'readOnlyStanzas',
   'rebootFailedNode',
   'remoteSynchronous',
   'runsIn',

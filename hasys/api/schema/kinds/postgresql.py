@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.api.schema.postgresql_backup_validation import check_backup_spec
 from hasys.api.schema.postgresql_replication import check_replication, complete_replication, has_replication_settings
+from hasys.api.schema.postgresql_stanzas import complete_read_only
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -36,10 +37,7 @@ def _check_spec(database: pb.PostgreSQL) -> Iterator[Problem]:
 
 def _complete_spec(database: pb.PostgreSQL, stored: pb.PostgreSQL | None, level: int) -> None:
     complete_replication(database, stored, level)
-    # Applying production's manifest to a restored copy must not make the copy write to production's stanza.
-    is_omitted = database.spec.HasField("backup") and not database.spec.backup.HasField("read_only")
-    if is_omitted and stored is not None and stored.spec.backup.HasField("read_only"):
-        database.spec.backup.read_only = stored.spec.backup.read_only
+    complete_read_only(database.spec, pb.PostgreSQLSpec() if stored is None else stored.spec)
 
 
 def _required_cluster_level(database: pb.PostgreSQL) -> tuple[str, int] | None:

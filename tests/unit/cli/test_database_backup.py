@@ -1,0 +1,136 @@
+"""Test which sequences of ``backup setup``, ``backup disable`` and ``apply`` let a group write to a stanza."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from hasys.api.schema.kinds.postgresql import KIND
+from hasys.model.cluster_level import POSTGRESQL_COPIES
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import postgresql_backup
+from hasys.workflows.postgresql_lookup import Database
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
+
+REPOSITORY = "/mnt/backup"
+PRODUCTION = pb.PostgreSQLSpec(backup=pb.PostgreSQLBackup(stanza="db", repository=REPOSITORY))
+
+
+class Group:
+    """A database whose spec is completed as in the API server, and whose primary gives prepared replies."""
+
+    def __init__(self, hasys: Run) -> None:
+        self._hasys, self.spec, self.primary = hasys, pb.PostgreSQLSpec(), AsyncMock()
+
+    @property
+    def writes(self) -> bool:
+        return self.spec.HasField("backup") and not self.spec.backup.read_only
+
+    def apply(self, spec: pb.PostgreSQLSpec) -> None:
+        applied = pb.PostgreSQL(spec=spec)
+        KIND.complete_spec(applied, pb.PostgreSQL(spec=self.spec), POSTGRESQL_COPIES)
+        self.spec = applied.spec
+
+    def set_up(self, *flags: str, status: int = 0, **found: int) -> str:
+        self.primary.return_value = json.dumps({"needs_restart": False, "is_foreign": False, "backups": 1} | found)
+        result = self._hasys("postgresql", "backup", "setup", "db", "--repository", REPOSITORY, *flags)
+        assert result.exit_code == status, result.output
+        return result.output
+
+    def disable(self) -> None:
+        assert self._hasys("postgresql", "backup", "disable", "db", "--yes").exit_code == 0
+        assert not self.spec.HasField("backup")
+
+
+@pytest.fixture
+def group(hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> Group:
+    group, view = Group(hasys), api.DatabaseView(primary="n1")
+    view.replicas.add(node="n1", state="Primary")
+
+    async def find(*_: Any) -> Database:
+        return Database(pb.Group(metadata=pb.Metadata(name="db")), pb.PostgreSQL(spec=group.spec), POSTGRESQL_COPIES)
+
+    async def apply(objects: Sequence[pb.Object], *, dry_run: bool = False) -> None:
+        if not dry_run:
+            group.apply(objects[0].postgresql.spec)
+
+    monkeypatch.setattr(cluster, "apply", apply)
+    monkeypatch.setattr(postgresql_backup, "find_database", find)
+    monkeypatch.setattr(postgresql_backup, "fetch_database_view", AsyncMock(return_value=view))
+    monkeypatch.setattr(postgresql_backup, "request_on_node", group.primary)
+    return group
+
+
+@pytest.fixture
+def copy(group: Group) -> Group:
+    group.set_up(is_foreign=True)
+    assert group.spec.backup.read_only
+    return group
+
+
+def test_read_only_lasts_until_the_take_over(group: Group) -> None:
+    group.apply(PRODUCTION)
+    for flags, writes in ((["--read-only"], False), (["--keep-full", "3"], False), (["--take-over"], True), ([], True)):
+        output = group.set_up(*flags)
+        assert group.writes is writes
+        assert has_message(output, "postgresql_backup.read_only") is not writes
+        assert has_message(output, "cli_postgresql_backup.schedule") is writes
+
+
+@pytest.mark.parametrize(("flag", "writes"), [("--read-only", False), ("--take-over", True)])
+def test_a_stanza_with_another_writer_needs_a_flag(group: Group, flag: str, writes: bool) -> None:
+    assert has_message(group.set_up(status=1, has_other_writer=True), "postgresql_backup.other_writer")
+    assert not group.spec.HasField("backup")
+    group.set_up(flag, has_other_writer=True)
+    assert (group.spec.backup.stanza, group.writes) == ("db", writes)
+
+
+def test_a_copy_without_backups_only_reads_with_the_manifest_of_production(copy: Group) -> None:
+    copy.disable()
+    copy.apply(PRODUCTION)
+    assert not copy.writes
+
+
+@pytest.mark.parametrize("flag", ["--stanza=test", "--repository=/mnt/test"])
+def test_a_copy_with_its_own_backups_only_reads_with_the_manifest_of_production(copy: Group, flag: str) -> None:
+    copy.set_up(flag, backups=0)
+    assert copy.writes
+    copy.apply(PRODUCTION)
+    assert not copy.writes
+
+
+def test_a_copy_that_turns_backups_on_again_only_reads_even_if_it_sees_no_other_writer(copy: Group) -> None:
+    copy.disable()
+    assert has_message(copy.set_up(), "postgresql_backup.read_only")
+    assert not copy.writes
+
+
+def test_an_unmounted_repository_is_no_take_over(copy: Group) -> None:
+    copy.disable()
+    assert has_message(copy.set_up(backups=0), "postgresql_backup.read_only")
+    assert not copy.spec.backup.keep_full  # After a take-over, a default would expire the backups of production.
+    assert not copy.writes
+
+
+def test_a_take_over_is_permanent(copy: Group) -> None:
+    copy.disable()
+    copy.set_up("--take-over", has_other_writer=True)
+    assert copy.writes
+    copy.disable()
+    copy.apply(PRODUCTION)
+    assert copy.writes
+
+
+def test_the_exported_manifest_of_a_group_that_took_over_takes_nothing_over(copy: Group) -> None:
+    copy.set_up("--take-over")
+    exported = copy.spec
+    copy.set_up("--read-only")
+    copy.apply(exported)
+    assert not copy.writes
