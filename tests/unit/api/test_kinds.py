@@ -172,7 +172,8 @@ def _files_that_name(kind: str) -> list[str]:
     )
     package = IMPLEMENTATIONS[kind].create_driver.__module__.split(".")[2]
     own = (f"api/schema/kinds/{field}.py", f"resources/{package}.py", f"resources/{package}/", *NOT_GENERIC)
-    return [file for file, text in _sources().items() if not file.startswith(own) and mention.search(text)]
+    candidates = {file: text for file, text in _sources().items() if kind in text or field in text or message in text}
+    return [file for file, text in candidates.items() if not file.startswith(own) and mention.search(text)]
 
 
 @pytest.mark.parametrize("kind", RESOURCES)
