@@ -16,7 +16,7 @@ RETIRED = {
 }  # fmt: skip
 FIXED_NAMES = {
     "Door", "Figures", "accept_mixture", "door_port", "figures", "folder", "folders", "on_oath", "patience", "told",
-    "told_grade", "trouble", "troubles",
+    "trouble", "troubles",
 }  # fmt: skip
 """Names that cannot change, because they are public, are command-line parameters, or are stored or sent."""
 

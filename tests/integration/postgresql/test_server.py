@@ -40,7 +40,7 @@ def test_server_is_found_after_its_binary_was_replaced(fake_postmaster, tmp_path
 async def test_cause_of_exit_is_read_after_a_collector_without_a_title_has_ended(fake_postmaster, tmp_path):
     """A collector that was forked a moment before the server exited still has the server's command line."""
     polls = iter([[fake_postmaster.pid], [fake_postmaster.pid], []])
-    cluster = SimpleNamespace(program=lambda name: str(tmp_path / "bin" / name))
+    cluster = SimpleNamespace(version=15, program=lambda name: str(tmp_path / "bin" / name))
     paths = SimpleNamespace(cgroup=SimpleNamespace(pids=lambda: next(polls)))
     server = PostgresServer(cluster, paths, tmp_path / "main.conf", print)
     server.is_starting = True
@@ -65,7 +65,7 @@ def test_socket_lock_of_other_cluster_on_same_port_is_kept(fake_postmaster, tmp_
     (tmp_path / "ours").mkdir()
     lock = tmp_path / f".s.PGSQL.{PORT}.lock"
     lock.write_text(f"{fake_postmaster.pid}\n{tmp_path / owner}\n1700000000\n{PORT}\n{tmp_path}\n")
-    cluster = SimpleNamespace(data=tmp_path / "ours", sockets=(tmp_path,), port=PORT)
+    cluster = SimpleNamespace(version=15, data=tmp_path / "ours", sockets=(tmp_path,), port=PORT)
     PostgresServer(cluster, None, tmp_path, lambda cause: None)._remove_lock_files()
     assert lock.exists() is is_kept
 

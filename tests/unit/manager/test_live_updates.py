@@ -147,7 +147,7 @@ async def test_abrupt_browser_disconnect_raises_no_error(tmp_path: Path) -> None
     sessions: Any = SimpleNamespace(
         authenticate=authenticate, get=lambda _: None, is_recently_authenticated=lambda _: False
     )
-    accounts: Any = SimpleNamespace(find=find)
+    accounts: Any = SimpleNamespace(find=find, revision=0)
     routes = Routes(accounts, sessions, ClusterRegistry(tmp_path, lambda: 0.0), {}, lambda: 0.0, tmp_path)
     headers = [(b"cookie", f"{SESSION_COOKIE}=secret".encode())]
     scope = {"type": "websocket", "path": "/api/live", "headers": headers, "client": ("192.0.2.1", 1)}
