@@ -15,6 +15,10 @@ from hasys.lab.shell import run
 _EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
 _SIZE_BYTES = 32 << 30
 """The image is sparse."""
+_MOUNT_OPTIONS = "loop,noinit_itable,no_prefetch_block_bitmaps,noauto_da_alloc,barrier=0"
+"""By default, ext4 writes out a file that replaces another one, which would hide a missing fsync. Barriers would only
+make an fsync slow: the host's cache survives a power cut of the lab.
+"""
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -28,11 +32,8 @@ def shut_down(mount_point: Path) -> None:
 class VolatileDisk:
     """An ext4 file system in an image file. It replaces a directory, and takes over its files."""
 
-    def __init__(self, path: Path, image: Path, *, flushes: bool = False) -> None:
-        """With ``flushes``, an fsync also waits for the host's disk, and therefore suffers from its load."""
+    def __init__(self, path: Path, image: Path) -> None:
         self.path, self._image = path, image
-        # By default, ext4 writes out a file that replaces another one, which would hide a missing fsync.
-        self._options = f"loop,noinit_itable,noauto_da_alloc,no_prefetch_block_bitmaps,barrier={flushes:d}"
         with image.open("wb") as file:
             file.truncate(_SIZE_BYTES)
         lazy = "lazy_itable_init=1,lazy_journal_init=1,nodiscard,num_backup_sb=0"
@@ -71,7 +72,7 @@ class VolatileDisk:
 
     def _mount(self) -> None:
         self.path.mkdir()
-        run("mount", "-t", "ext4", "-o", self._options, str(self._image), str(self.path))
+        run("mount", "-t", "ext4", "-o", _MOUNT_OPTIONS, str(self._image), str(self.path))
 
 
 @contextmanager

@@ -21,7 +21,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from hasys.node.supervisor import PROCESS_ENDED
 from tests.support.lab.etcd_cluster import EtcdCluster, EtcdLab
-from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.lab.instrumented import Cluster, Lab, RootDiskLab
 from tests.support.messages import pattern
 
 VIP, VIP6, PORT = "10.77.0.100", "fd77::100", 8080
@@ -176,7 +176,7 @@ def lab_or_skip(lab_class: type[Lab] = Lab) -> Iterator[Lab]:
 @contextmanager
 def cluster_or_skip(*, use_etcd: bool = USE_ETCD) -> Iterator[Cluster]:
     """Yield a cluster in a new lab. The cluster has not been started."""
-    with lab_or_skip(EtcdLab if use_etcd else Lab) as lab:
+    with lab_or_skip(EtcdLab if use_etcd else RootDiskLab) as lab:
         yield EtcdCluster(lab) if isinstance(lab, EtcdLab) else Cluster(lab)
 
 

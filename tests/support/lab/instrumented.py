@@ -67,7 +67,11 @@ class Lab(lab.Lab):
 
 
 class RootDiskLab(Lab):
-    """A lab whose machines keep their files on the root file system, the only one that a drill sees without fstab."""
+    """A lab whose machines keep their files on the root file system, and lose no writes.
+
+    A drill sees no other file system without fstab. Tests of timing need it too: an fsync on a volatile disk passes
+    through more kernel threads, and does not feel the load of the host's disk.
+    """
 
     def _create_machine(self, spec: Spec) -> Machine:
         return Machine(spec, self.record, self.switch)

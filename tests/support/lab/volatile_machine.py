@@ -37,7 +37,7 @@ class VolatileMachine(Machine):
                 self._disks[path].sync()
             elif path.is_dir() and not (path.is_mount() or _has_mounts_below(path)):
                 image = self.record.data / f"{self.name}.{purpose}.ext4"
-                self._disks[path] = VolatileDisk(path, image, flushes=purpose == "member")
+                self._disks[path] = VolatileDisk(path, image)
         boot_id = self.record.data / f"{self.name}.boot_id"
         boot_id.write_text(f"{uuid.uuid4()}\n")
         self.devices["/proc/sys/kernel/random/boot_id"] = str(boot_id)
