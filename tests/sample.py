@@ -1,7 +1,7 @@
 """The tests that the release check adds to ``make test``. ``HASYS_SAMPLE=1`` deselects all others.
 
 Where ``make test`` runs no test of a file, the sample has the file's first test. The suites of :data:`CHOSEN` are too
-slow for that, so their tests are listed by hand.
+slow for that, so their tests are listed explicitly.
 """
 
 from __future__ import annotations
@@ -62,9 +62,9 @@ def _is_in_make_test(item: pytest.Item) -> bool:
 
 def _sample(items: Sequence[pytest.Item]) -> Iterator[pytest.Item]:
     covered = {item.path for item in items if _is_in_make_test(item)}
-    listed_by_hand = tuple(f"tests/e2e/{directory}/" for directory in CHOSEN)
+    listed = tuple(f"tests/e2e/{directory}/" for directory in CHOSEN)
     for item in items:
-        is_first = item.path not in covered and not item.nodeid.startswith(listed_by_hand)
+        is_first = item.path not in covered and not item.nodeid.startswith(listed)
         if is_first or any(fnmatchcase(item.nodeid, pattern) for pattern in PATTERNS):
             covered.add(item.path)
             yield item
