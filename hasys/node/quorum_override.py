@@ -105,12 +105,12 @@ async def merge_local_guard_status(status: api.StatusResponse, only: str = "") -
     """
     for node in status.nodes:
         socket_path = guard_socket_path(status.cluster.name, node.name)
-        if not socket_path.exists():
-            continue
         try:
+            if not socket_path.exists():
+                continue
             async with connect(socket_path, timeout=1.0) as guard:
                 guard_status = await guard.status()
-        except HasysError:
+        except (HasysError, PermissionError):  # Only root can reach a guard.
             continue
         permitted_groups = {g["group"] for g in guard_status["groups"] if g["permitted"]}
         failed = (

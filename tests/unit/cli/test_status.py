@@ -6,6 +6,7 @@ import json
 import re
 from enum import StrEnum
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from google.protobuf.duration_pb2 import Duration
@@ -61,6 +62,14 @@ def test_piped_output_has_key_facts_and_no_control_characters(hasys: Run, cluste
         assert text in output
     assert "\x1b" not in output
     assert all(line == line.rstrip() for line in output.splitlines())
+
+
+def test_status_without_quorum_needs_no_root(hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    unreadable = Mock(exists=Mock(side_effect=PermissionError))
+    monkeypatch.setattr("hasys.node.quorum_override.guard_socket_path", lambda *_: unreadable)
+    cluster.view = contract_view()
+    cluster.view.cluster.quorum = False
+    assert has_message(hasys("status").stdout, "status_view.no_quorum_leases_expire")
 
 
 def test_two_node_policy_is_shown(hasys: Run, cluster: FakeCluster) -> None:
