@@ -43,7 +43,8 @@ def test_new_directory_has_the_new_version_in_its_path(old: str, new: str) -> No
     assert locations.with_version(Path(old), 15, 17) == Path(new)
 
 
-def test_only_paths_and_names_of_the_old_instance_change_in_the_configuration() -> None:
+def test_only_paths_and_names_of_the_old_instance_change_in_the_configuration(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(locations, "separate_wal_dir", lambda data: None)  # This host may have that instance.
     old = make_cluster("15/main", Path("/var/lib/postgresql/15/main"), Path("/etc/postgresql/15/main"))
     changed = """data_directory = '/var/lib/postgresql/{0}/main'
 hba_file = '/etc/postgresql/{0}/main/pg_hba.conf'
