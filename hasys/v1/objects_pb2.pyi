@@ -3675,7 +3675,7 @@ class PostgreSQLSpec(_message.Message):
 
     @_builtins.property
     def read_only_stanzas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The stanzas for which `backup.readOnly` stays set until the group takes them over. hasys maintains this list, and ignores it in a manifest."""
+        """The stanzas that stay read-only until the group takes them over. hasys maintains this list, and ignores changes to it."""
 
     @_builtins.property
     def max_lag(self) -> _duration_pb2.Duration:
