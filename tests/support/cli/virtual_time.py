@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import selectors
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 _T = TypeVar("_T")
@@ -21,7 +21,7 @@ class _JumpingSelector(selectors.SelectSelector):
         return []
 
 
-class _VirtualLoop(asyncio.SelectorEventLoop):
+class VirtualLoop(asyncio.SelectorEventLoop):
     """An event loop that reads its time from a :class:`_JumpingSelector`."""
 
     def __init__(self) -> None:
@@ -31,10 +31,18 @@ class _VirtualLoop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         return self._clock.now
 
+    def run_in_executor(self, executor: object, func: Callable[..., _T], *args: object) -> asyncio.Future[_T]:
+        """Call the function without a thread, for which the clock would not wait."""
+
+        async def call() -> _T:
+            return func(*args)
+
+        return self.create_task(call())
+
 
 def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
     """Run a coroutine that does no real I/O. Its clock starts at zero."""
-    with asyncio.Runner(loop_factory=_VirtualLoop) as runner:
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         return runner.run(coroutine)
 
 

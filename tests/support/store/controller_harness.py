@@ -1,4 +1,4 @@
-"""Run the leader's controllers on an in-memory engine."""
+"""Run the leader's controllers on an in-memory engine. Use virtual time: they take a slow host for a stall."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ class ControllerHarness:
         await asyncio.sleep(0)
         while not self.controllers.is_idle:
             assert not self.task.done(), self.task.exception()
-            await asyncio.sleep(0)
+            await asyncio.sleep(0.001)
 
     def status(self, name: str = "web") -> pb.GroupStatus:
         group = self.machine.group(name)

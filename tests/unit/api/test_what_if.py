@@ -17,6 +17,7 @@ from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.asyncio_backend import *  # noqa: F403
 from tests.support.messages import english, has_message, pattern, starts_with_message
 from tests.support.store.controller_harness import ControllerHarness, config, running_controllers
 

@@ -21,6 +21,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
+from tests.support.asyncio_backend import *  # noqa: F403
 from tests.support.memory_engine import MemoryEngine
 from tests.support.messages import english, has_message
 from tests.support.store.builders import delay, group
@@ -330,7 +331,7 @@ async def test_resource_changes_are_debounced_but_operations_are_not(
         for seconds in (1, 2, 3):
             await env.write(store_pb2.Mutation(put_spec=delay("d", seconds=seconds)))
         for _ in range(10):
-            await asyncio.sleep(0)
+            await asyncio.sleep(0.001)
         assert passes == []
 
         await env.create_operation("switchover-1", pb.OperationSpec.Switchover, group="web", node="w", actor="admin")
@@ -409,7 +410,7 @@ async def test_follower_defers_resource_changes_until_it_leads(
         for seconds in (1, 2, 3):
             await env.write(store_pb2.Mutation(put_spec=delay("d", seconds=seconds)))
         for _ in range(10):
-            await asyncio.sleep(0)
+            await asyncio.sleep(0.001)
         unread = list(env.controllers.read_changes())
         assert len(unread) == 1
 

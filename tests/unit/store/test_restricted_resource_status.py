@@ -13,6 +13,7 @@ from hasys.model.coded_messages import msg
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.v1 import store_pb2
+from tests.support.asyncio_backend import *  # noqa: F403
 from tests.support.messages import has_message
 from tests.support.store.builders import vip
 from tests.support.store.controller_harness import config, running_controllers

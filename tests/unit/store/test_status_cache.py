@@ -14,6 +14,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
+from tests.support.asyncio_backend import *  # noqa: F403
 from tests.support.store.builders import vip
 from tests.support.store.controller_harness import ControllerHarness, config, running_controllers
 
