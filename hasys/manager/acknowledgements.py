@@ -16,9 +16,11 @@ from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.cluster_state import GroupAcknowledgement
 from hasys.manager.database import Database
 from hasys.manager.database.tables import EVENT_ACKNOWLEDGEMENTS, EVENTS, GROUP_ACKNOWLEDGEMENTS
+from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
+from hasys.v1 import objects_pb2 as objects
 
 SYNC_INTERVAL_SECONDS = 1.0
 """How often lapsed acknowledgements are removed from the database."""
@@ -53,9 +55,10 @@ class AcknowledgementStore:
                     GROUP_ACKNOWLEDGEMENTS.c.event.not_in(sa.select(EVENT_ACKNOWLEDGEMENTS.c.event))
                 )
             )
-            return tuple(
-                [*connection.execute(sa.select(table))] for table in (EVENT_ACKNOWLEDGEMENTS, GROUP_ACKNOWLEDGEMENTS)
+            groups = sa.select(GROUP_ACKNOWLEDGEMENTS, EVENTS.c.event.label("body")).join(
+                EVENTS, EVENTS.c.id == GROUP_ACKNOWLEDGEMENTS.c.event
             )
+            return tuple([*connection.execute(query)] for query in (sa.select(EVENT_ACKNOWLEDGEMENTS), groups))
 
         events, groups = await self._database.transact(read)
         for row in events:
@@ -64,14 +67,14 @@ class AcknowledgementStore:
             )
         for row in groups:
             self._stored.setdefault(row.cluster, {})[row.group] = GroupAcknowledgement(
-                row.event, row.level, self._by_event[row.event]
+                row.event, row.level, self._by_event[row.event], not event_group(objects.Event.FromString(row.body))
             )
 
     async def put(
-        self, event_id: int, event_name: str, user_name: str, comment: str, cluster: str, groups: Iterable[str]
+        self, event_id: int, event: objects.Event, user_name: str, comment: str, cluster: str, groups: Iterable[str]
     ) -> pb.Acknowledgement:
         """Acknowledge an event, and the current problem of each of ``groups`` that has one."""
-        now = self._clock()
+        now, event_name = self._clock(), event.metadata.name
         acknowledgement = pb.Acknowledgement(
             person=user_name, time=timestamp_from_seconds(now), word=comment, event=event_name
         )
@@ -85,7 +88,7 @@ class AcknowledgementStore:
         self._by_event[event_id] = acknowledgement
         state = self._clusters.find(cluster).state
         for group in groups:
-            state.acknowledge_group_problem(group, event_id, acknowledgement)
+            state.acknowledge_group_problem(group, event_id, acknowledgement, is_shared=not event_group(event))
         await self._restore_and_save_changes()
         self._clusters.notify_change()
         return acknowledgement

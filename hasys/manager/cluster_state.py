@@ -57,6 +57,8 @@ class GroupAcknowledgement:
     level: int
     """The highest :func:`problem_level` that is covered. A higher one ends the acknowledgement."""
     acknowledgement: pb.Acknowledgement
+    is_shared: bool = False
+    """Whether the event is about a node, so that the comment can be about any group."""
 
     def carry_over_to_state(self, view: api.GroupView) -> GroupAcknowledgement | None:
         """Return the acknowledgement for the group's new state, or None if the group has recovered or got worse."""
@@ -133,13 +135,15 @@ class ClusterState:
         for view in self.group_views():
             self._update_group(view)
 
-    def acknowledge_group_problem(self, group: str, event_id: int, acknowledgement: pb.Acknowledgement | None) -> None:
+    def acknowledge_group_problem(
+        self, group: str, event_id: int, acknowledgement: pb.Acknowledgement | None, *, is_shared: bool = False
+    ) -> None:
         """Acknowledge the group's current problem. An ``acknowledgement`` of None withdraws the existing one."""
         update = self.group(group)
         self.acknowledgements.pop(group, None)
         if acknowledgement is not None and update is not None and problem_level(update.view) != 0:
             self.acknowledgements[group] = GroupAcknowledgement(
-                event_id, problem_level(update.view) or 3, acknowledgement
+                event_id, problem_level(update.view) or 3, acknowledgement, is_shared
             )
         if update is not None:
             self._update_group(update.view)
@@ -360,8 +364,12 @@ class ClusterState:
         groups = _unsent_parts(visible, sent.groups, update.gone_groups)
         update.groups.extend(visibility.filtered(group, is_of_group=True) for group in groups)
         for group in update.groups:
-            if group.acknowledged.word:  # One acknowledgement of a node's event covers several groups.
-                group.acknowledged.word = visibility.redact_group_text(group.acknowledged.word)
+            if group.acknowledged.word:
+                entry = self.acknowledgements.get(group.view.name)
+                redact = (
+                    visibility.redact_group_text if entry and not entry.is_shared else visibility.redact_shared_text
+                )
+                group.acknowledged.word = redact(group.acknowledged.word)
         unsent = [event for revision, event in self._events if revision > sent.event]
         for event in unsent if sent.event else unsent[-INITIAL_EVENTS:]:
             if visibility.allows(event):

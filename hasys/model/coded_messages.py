@@ -23,6 +23,9 @@ MAX_CODES_CHARS = 2048
 PROGRAM_OUTPUT = "text.program_output"
 """The code of the result of :func:`program_output`. It has no entry in the catalog."""
 
+NODE_TEXT = "text.about_node"
+"""The code of the result of :func:`node_text`. It has no entry in the catalog."""
+
 Piece = tuple[str, str]
 """A part of a message, as an argument's name and its text. The name is empty for a part that is not an argument."""
 
@@ -118,6 +121,11 @@ def _parse_template(template: str) -> tuple[tuple[str, str | None, str | None, s
 def program_output(text: str) -> str:
     """Mark a text as the output of a program, so that it is not mistaken for a label or a message without a code."""
     return CodedText(PROGRAM_OUTPUT, [("output", text)]) if text else ""
+
+
+def node_text(text: str) -> str:
+    """Mark free text about a node. It can describe any group, so a message that quotes it hides it from some users."""
+    return CodedText(NODE_TEXT, [("message", text)]) if text else ""
 
 
 def concat(*parts: object) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import concat, msg, node_text
 from hasys.model.placement_records import OperationRecord, OperationState
 
 COMMAND_FILE_REASON = "command file "
@@ -88,7 +88,7 @@ class Operation:
     @property
     def cause(self) -> str:
         """A description for the event history of who requested the operation and why."""
-        suffix = concat(": ", self.reason) if self.reason else ""
+        suffix = concat(": ", self.reason if self.group else node_text(self.reason)) if self.reason else ""
         return (
             msg("placement.operation_by", "{command} by {actor}", command=self.type.value.lower(), actor=self.actor)
             + suffix

@@ -17,8 +17,16 @@ from google.protobuf.message import Message
 from hasys.api.schema.kinds import group_of
 from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.prose_fields import CODES_FIELD, get_prose, prose_fields, set_prose, transform_texts
-from hasys.api.schema.redaction import HIDDEN, hide_cause, hide_command, replace_names
+from hasys.api.schema.redaction import (
+    HIDDEN,
+    hide_command,
+    hide_node_texts,
+    keep_public,
+    keep_public_parts,
+    replace_names,
+)
 from hasys.api.schema.visible_fields import JOINT_REASONS, PUBLIC_REASONS, VISIBLE_FIELDS, WHOLE_MESSAGES, Fields
+from hasys.model.coded_messages import NODE_TEXT
 from hasys.v1 import objects_pb2 as pb
 
 _Message = TypeVar("_Message", bound=Message)
@@ -97,6 +105,7 @@ class Visibility:
         elif plan.name == "ApplyResult" and message.waits_for.kind and not self._allows_key(message.waits_for):
             message.waits_for.group = message.waits_for.name = HIDDEN
         is_changed = False
+        is_own_drill = plan.name == "DrillReport" and all(map(self.can_view, message.groups or [""]))
         for descriptor, value in message.ListFields() if plan.has_field_rules else ():
             name = descriptor.name
             if name in plan.hidden:
@@ -108,7 +117,7 @@ class Visibility:
                     value, self.can_view if plan.keyed[name] else self._uids.__contains__
                 )
             if name in plan.texts:
-                _rewrite(message, name, self.redact_shared_text if plan.texts[name] else self.redact_group_text)
+                self._redact_field(message, name, is_shared=plan.texts[name] and not is_own_drill)
             elif name in plan.children:
                 yield from self._apply_to_field(plan.children[name], value)
         if is_changed and prose_fields(message.DESCRIPTOR):
@@ -140,23 +149,27 @@ class Visibility:
         if self.sees_all_groups or not (_is_shared(event) or event.reason in JOINT_REASONS):
             return
         event.ClearField("before")
-        # A cluster is often named like its main group. The cause of a failed fence is the output of the fence agent.
-        texts = (replace_names(get_prose(event, "message"), {event.regarding.name}), get_prose(event, "cause"))
-        if event.reason == "FenceFailed" or any(self.redact_names(text) != text for text in texts):
-            hide_cause(event)
+        keep_public_parts(event)
 
     # ------------------------------------------------------------ texts
+    def _redact_field(self, message: Any, name: str, *, is_shared: bool) -> None:
+        """Redact a text field. The codes of a group's text are decoded only if it may change, which is rare."""
+        value, redact = getattr(message, name), self.redact_shared_text if is_shared else self.redact_group_text
+        if is_shared or NODE_TEXT in message.codes or transform_texts(value, redact) != transform_texts(value, str):
+            set_prose(message, **{name: transform_texts(get_prose(message, name), redact)})
+
     def redact_names(self, text: str) -> str:
-        """Replace the names of hidden groups and of their members."""
-        return text if self.sees_all_groups or not text else replace_names(text, self._hidden_names)
+        """Hide the names of hidden groups and of their members, and what the text quotes about a node."""
+        return text if self.sees_all_groups or not text else replace_names(hide_node_texts(text), self._hidden_names)
 
     def redact_group_text(self, text: str) -> str:
         """Redact a text about a visible group. A word in it means a hidden member only next to a hidden group."""
+        text = text if self.sees_all_groups else hide_node_texts(text)
         return text if replace_names(text, self.hidden_groups) == text else self.redact_names(text)
 
     def redact_shared_text(self, text: str) -> str:
-        """Hide a text entirely if it has a hidden name, because the rest can hold that group's paths and addresses."""
-        return text if self.redact_names(text) == text else HIDDEN
+        """Redact a text that can be about any group."""
+        return text if self.sees_all_groups else keep_public(text)
 
     @cached_property
     def hidden_groups(self) -> frozenset[str]:
@@ -176,15 +189,6 @@ class Visibility:
 
 def _is_shared(event: pb.Event) -> bool:
     return event.regarding.kind in ("Node", "Cluster")
-
-
-def _rewrite(message: Message, name: str, redact: Callable[[str], str]) -> None:
-    """Redact a text field. Its codes are decoded only if the plain text would change, which is rare."""
-    value = getattr(message, name)
-    if name not in prose_fields(message.DESCRIPTOR):
-        setattr(message, name, redact(value))
-    elif transform_texts(value, redact) != transform_texts(value, str):
-        set_prose(message, **{name: transform_texts(get_prose(message, name), redact)})
 
 
 @dataclass(slots=True)

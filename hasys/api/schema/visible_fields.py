@@ -19,7 +19,7 @@ class Fields:
     everyone: str = ""
     """For everyone who may see the message. In a ``(prose)`` field, the names of hidden groups are replaced."""
     shared_text: str = ""
-    """Text that can be about any group. It is hidden entirely if it names a hidden group or one of its members."""
+    """Text that can be about any group. Only the parts in ``PUBLIC_MESSAGES`` pass."""
     by_group: str = ""
     """Lists of group names, and maps with such keys. A user receives the entries of the visible groups."""
     by_resource: str = ""
@@ -59,7 +59,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     ),
     "Author": Fields(all_groups="role name certificate person directory_groups"),
     "OperationStatus": Fields("state message started finished duration epoch run"),
-    "RunResult": Fields("outcome exit_code exited", shared_text="output"),
+    "RunResult": Fields("outcome exit_code exited output"),  # of a drill of visible groups
     "Node": Fields("metadata spec status"),
     "NodeSpec": Fields("role addresses api_port raft_port lease_port drained site copies"),
     "NodeStatus": Fields(
@@ -140,7 +140,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
 }  # fmt: skip
 """The audience of each field, by the name of its message. The field ``codes`` follows the texts that it describes."""
 
-JOINT_REASONS = frozenset(("DrillFailed", "AdoptionAbandoned", "AdoptionBlocked"))
+JOINT_REASONS = frozenset(("AdoptionAbandoned", "AdoptionBlocked"))
 """The reasons of a group's events whose cause can lie in another group. It is treated like a ``shared_text``."""
 
 PUBLIC_REASONS = frozenset((
@@ -153,4 +153,34 @@ PUBLIC_REASONS = frozenset((
 """The reasons of the events about a node or the cluster that every user of the cluster sees.
 
 All other such events can describe groups, as the result of a drain does, and need a role in all groups.
+"""
+
+PUBLIC_MESSAGES: Mapping[str, str] = {
+    **{f"event.{reason}": "node name address interface profile level" for reason in PUBLIC_REASONS},
+    **{f"event.{reason}": "group product" for reason in JOINT_REASONS},
+    "event.CertificateRenewed": "node cause",
+    "api_client.certificate_expiry": "date days",
+    "maintenance.requested_by": "actor",
+    "placement.operation_by": "command actor",
+    "node_status.certificate_expiring": "date",
+    "node_status.path_fault": "addresses",
+    "peer_replacement.hint": "peer address node",
+    **dict.fromkeys((
+        "alert.cluster_no_majority", "alert.cluster_reachable", "alert.cluster_unreachable", "alert.majority_restored",
+    ), "cluster"),
+    **dict.fromkeys((
+        "consensus.site_recover_advice", "node_condition.disk_failed", "node_condition.drained_by_operator",
+        "node_condition.duplicate", "node_condition.fence_confirmed", "node_condition.guard_not_armed",
+        "node_condition.large_packets_lost", "node_condition.no_agent", "node_condition.no_keep_alive",
+        "node_condition.not_seen_yet", "node_condition.one_way", "node_condition.shut_down",
+        "node_condition.shutting_down", "node_condition.store_unreachable", "node_status.mtu_mismatch",
+        "node_status.no_leader", "node_status.open_firewall", "node_status.unreachable_from",
+        "placement.node_restarted", "policy_change.adding", "policy_change.changing", "policy_change.removing",
+        "policy_change.waiting_for_join", "policy_change.waiting_for_node", "policy_change.waiting_for_node_because",
+        "visibility.interface_failed",
+    ), "node policy"),
+}  # fmt: skip
+"""The codes of the messages that tell nothing about a group, each with the arguments that tell nothing either.
+
+Any other argument passes only if it is such a message itself. Text without a code never passes.
 """

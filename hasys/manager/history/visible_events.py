@@ -27,7 +27,6 @@ from hasys.manager.history.search_index_tokenizer import (
     SearchTerm,
     event_index_terms,
     field_term,
-    tokenize,
 )
 from hasys.manager.live_updates import GroupFilter
 from hasys.model.event_catalog import Severity
@@ -110,9 +109,7 @@ class VisibleEvents:
         changeable = {*reason_terms(OPERATION_REASONS)}
         for cluster, visibility in self.filters.items():
             if not visibility.sees_all_groups:
-                changeable.update(group_terms(cluster, ""))
-                parts = (max(name.split("-"), key=len) for name in visibility.hidden_groups)
-                changeable.update(SearchTerm(term) for part in parts for term in tokenize(part))
+                changeable.add(SearchTerm(field_term("cluster", cluster)))
         return (
             SearchQuery(required, (*search.excluded, *changeable)),
             SearchQuery((*required, tuple(changeable)), tuple(term for term in search.excluded if not term.is_word)),

@@ -20,6 +20,7 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.redaction import hide_node_texts
 from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
@@ -385,7 +386,7 @@ class OutageTracker:
             self._settling_since.pop(name, None)
             group.restarting = group.restarting or view.phase not in SERVING_PHASES
             if not is_serving(view):
-                cause = get_prose(view, "reason") or NO_MAJORITY
+                cause = hide_node_texts(get_prose(view, "reason")) or NO_MAJORITY  # it is stored without its codes
                 self._enter_state(group, GroupState.DOWN, self._to_cluster_micros(self._now), cause)
         elif (
             view.epoch != group.epoch

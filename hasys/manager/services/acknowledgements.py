@@ -49,9 +49,9 @@ class Acknowledgements:
             )
         cluster = self._clusters.find(request.cluster)
         stored = await self._find_event(cluster, request, requester)
-        name, groups = stored.event.metadata.name, _affected_groups(cluster, stored, requester)
+        groups = _affected_groups(cluster, stored, requester)
         acknowledgement = await self._store.put(
-            stored.id, name, requester.name, request.word.strip(), cluster.id, groups
+            stored.id, stored.event, requester.name, request.word.strip(), cluster.id, groups
         )
         await self._accounts.audit(
             requester.name,

@@ -16,7 +16,7 @@ from hasys.manager.history.export import MEDIA_TYPES, export_events
 from hasys.manager.history.group_history import GroupHistory, group_terms, map_events_to_moves
 from hasys.manager.history.protobuf_conversion import availability_to_proto, move_to_proto, timestamp_from_micros
 from hasys.manager.history.retention_period_setting import RetentionPolicy
-from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, field_term
+from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_group, field_term
 from hasys.manager.history.search_query_parser import parse_query
 from hasys.manager.history.visible_events import VisibleEvents
 from hasys.manager.live_updates import GroupFilter
@@ -84,7 +84,10 @@ class Past:
                 advice=advice, codes=encode_codes(advice), acknowledged=self._get_acknowledgement(stored.id),
             )  # fmt: skip
             if (entry := response.events[-1]).acknowledged.word and stored.cluster in visible.filters:
-                entry.acknowledged.word = visible.filters[stored.cluster].redact_group_text(entry.acknowledged.word)
+                visibility = visible.filters[stored.cluster]
+                is_own = event_group(stored.event) or entry.acknowledged.person == requester.name
+                redact = visibility.redact_group_text if is_own else visibility.redact_shared_text
+                entry.acknowledged.word = redact(entry.acknowledged.word)
         if request.counts:
             response.bars.extend(await self._histogram(visible, search, span))
         return response

@@ -17,7 +17,7 @@ from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
 from hasys.model.adoption import GroupAdoption
-from hasys.model.coded_messages import msg, restore_codes
+from hasys.model.coded_messages import msg, node_text, restore_codes
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
@@ -51,7 +51,7 @@ def observation_of(facts: NodeFacts) -> model.NodeObservation:
         confirmed=facts.confirmed_at,
         armed=health.armed,
         agent_alive=health.agent_connected,
-        message=health.message,
+        message=node_text(health.message),
         boot_id=facts.boot,
         last_boot=facts.last_seen_boot,
         released=facts.released,

@@ -12,7 +12,7 @@ from hasys.api.schema.user_roles import Permissions, Role
 from hasys.manager.acknowledgements import AcknowledgementStore
 from hasys.manager.auth.accounts import AccountStore, User
 from hasys.manager.cluster_registry import ClusterRegistry
-from hasys.manager.cluster_state import ClusterState
+from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.rpc_dispatch import Requester
@@ -152,3 +152,18 @@ async def test_unknown_target_and_multiline_comment_are_refused(
         await harness.service.put(request_, KIM)
     with pytest.raises(Refused, match=pattern("acknowledgement.comment_invalid")):
         await harness.service.put(ack_request("e1", "a\nb"), KIM)
+
+
+@pytest.mark.parametrize(("event_name", "shown"), [("e1", "/srv is full"), ("e2", "(hidden)")])
+async def test_user_of_one_group_reads_no_comment_on_a_node(
+    harness: AcknowledgementHarness, event_name: str, shown: str
+) -> None:
+    await harness.service.put(ack_request(event_name, "/srv is full"), KIM)
+    for _ in ("before a restart", "after it"):
+        update = harness.state.take_unsent_changes(SentRevisions(), lambda group: group.view.name == "web")
+        assert update is not None
+        assert [group.acknowledged.word for group in update.groups] == [shown]
+        harness.state.acknowledgements.clear()
+        harness.start()
+        await harness.store.load()
+        await harness.store._restore_and_save_changes()

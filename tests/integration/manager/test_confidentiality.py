@@ -283,13 +283,14 @@ async def manager_calls(kim: Browser) -> dict[str, list[dict[str, Any]]]:
     """Return requests for each RPC with which users read cluster data. ``kim`` adds the entries that they refer to."""
     until = f"{datetime.now(UTC) + timedelta(hours=1):%Y-%m-%dT%H:%M:%SZ}"
     for scope in ({}, {"cluster": "c"}, {"cluster": "c", "group": OTHER}):
-        _, listed = await kim.call(f"{PACKAGE}.Notifications/Silence", until=until, reason=f"{OTHER} {SECRET}", **scope)
+        _, listed = await kim.call(f"{PACKAGE}.Notifications/Silence", until=until, reason=f"/srv/{SECRET}", **scope)
     silences = [{"id": entry["id"]} for entry in listed["silences"]]
     events = markers.events()
     lost = [event for event in events if event.reason == "NodeLost"]
     named = [{"cluster": "c", "event": event.metadata.name} for event in (*lost, *events[-9:])]
     for request in named:
-        await kim.call(f"{PACKAGE}.Acknowledgements/Put", word=OTHER, **request)
+        word = OTHER if request["event"] == lost[0].metadata.name else SECRET  # the first is about the user's group
+        await kim.call(f"{PACKAGE}.Acknowledgements/Put", word=word, **request)
     return {
         "Past/Events": [{"limit": 1000, "counts": True, "text": text} for text in ("", "n1", f"group:{OTHER}")],
         "Past/Export": [{"format": name} for name in MEDIA_TYPES],
@@ -328,9 +329,9 @@ async def test_no_rpc_stream_or_export_of_the_manager_leaks_a_marker(
         async with browser.live() as messages:
             data = (await messages.get())["bytes"]
         assert OWN.encode() in data
-        assert (SECRET.encode() in data) == (user != "lee")
         if user in FORBIDDEN:
             assert_no_leak("/api/live", user, data)
+        assert (SECRET.encode() in data) == (user != "lee")
     for name, requests in {**calls, **{name: [{}] for name in others}}.items():
         for user in FORBIDDEN:
             data = b" ".join([await read(browsers[user], name, request) for request in requests])

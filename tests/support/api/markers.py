@@ -14,6 +14,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from hasys.api.schema.kinds import KINDS, wrap
 from hasys.api.schema.prose_fields import CODES_FIELD, prose_fields
 from hasys.manager.notifications.manager_event_reasons import SEVERITIES
+from hasys.model.coded_messages import concat, encode_codes, node_text
 from hasys.model.event_catalog import CATALOG
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -35,13 +36,15 @@ def marked(marker: str) -> Text:
 
 
 def shared(field: FieldDescriptor) -> str:
-    """Fill a message about a node or the cluster, each of whose texts tells a secret of the other group."""
-    return f"{OTHER} {marked(SECRET)(field)}" if field.name in prose_fields(field.containing_type) else "n1"
+    """Fill a message about a node or the cluster, each of whose texts has a path of a group that it does not name."""
+    return f"/srv/{marked(SECRET)(field)}" if field.name in prose_fields(field.containing_type) else "n1"
 
 
 def own(field: FieldDescriptor) -> str:
-    """Fill a message about the user's group, each of whose texts names the other groups."""
-    return f"{marked(OTHER)(field)} {DELETED}" if field.name in prose_fields(field.containing_type) else OWN
+    """Fill a message about the user's group, each of whose texts names the other groups and quotes a node."""
+    if field.name not in prose_fields(field.containing_type):
+        return OWN
+    return concat(f"{marked(OTHER)(field)} {DELETED} /{SECRET}; ", node_text(shared(field)))
 
 
 def filled(message_type: Any, text: Text, /, **values: Any) -> Any:
@@ -71,6 +74,8 @@ def _fill(message: Any, text: Text) -> None:
             value.append(content[field.type])
         elif field.type in content and field.name != CODES_FIELD:
             setattr(message, field.name, content[field.type])
+    if names := prose_fields(message.DESCRIPTOR):
+        message.codes = encode_codes(*(text(message.DESCRIPTOR.fields_by_name[name]) for name in names))
 
 
 def _joint_drill() -> pb.DrillReport:
@@ -126,6 +131,8 @@ def events(start: int = 0) -> list[pb.Event]:
         add(marked(SECRET), reason, pb.Key(kind="Group", name=OTHER))
         add(shared, reason, node, before=SECRET)
         add(shared, reason, pb.Key(kind="Cluster", name="demo"))
+    quote = concat("n1: ", node_text(f"/srv/{SECRET}"))
+    add(own, "RedundancyLost", pb.Key(kind="Group", name=OWN), message=quote, cause="", codes=encode_codes(quote))
     add(marked(SECRET), "GroupDeleted", pb.Key(kind="Group", name=DELETED))
     add(shared, "NodeNotReady", node, message=f"{DELETED}의 {SECRET}", cause="")
     add(marked(SECRET), "ReasonOfANewerVersion", node)

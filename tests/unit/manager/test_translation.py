@@ -138,8 +138,8 @@ def test_redacted_text_loses_its_codes_and_other_text_keeps_them() -> None:
     redacted_event, redacted_node = hiding("web").filtered(make_event()), hiding("web").filtered(node)
     assert (redacted_event.codes, redacted_node.codes, redacted_node.guard.codes) == ("", "", "")
     assert "web" not in translate_response(redacted_event, "ko").message
-    assert translate_response(hiding("db").filtered(make_event()), "ko").message == KOREAN
-    assert translate_response(hiding("db").filtered(node), "ko").guard.message == KOREAN
+    own = api.GroupView(name="web", reason=STOPPED, codes=encode_codes(STOPPED))
+    assert translate_response(hiding("db").filtered(own), "ko").reason == KOREAN
 
 
 def test_export_translates_events_by_their_codes() -> None:
