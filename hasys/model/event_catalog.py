@@ -498,6 +498,11 @@ _REASONS = (
         advice="Follow the instructions in the message before the first failover.",
     ),
     EventReason(
+        "ProblemResolved", N, "{resource} on {node}: the problem reported as {cause} is resolved",
+        meaning="A lasting problem that this node had reported has ended. The cause is the reason of the event that "
+        "reported it.",
+    ),
+    EventReason(
         "DriftRepaired", W, "{resource} was repaired on {node}: {cause}",
         meaning="The resource was changed outside hasys.",
         advice="Find out what changed it. hasys always reverts such changes.",

@@ -107,8 +107,10 @@ class GroupReleaser:
     def _record_event_if_changed(
         self, reason: str, resource: pb.SharedDisk | pb.ReplicatedVolume, message: str
     ) -> None:
-        """Record an event unless its message is the same as last time."""
+        """Record an event unless its message is the same as last time. An empty message ends the problem."""
         key = reason, resource.metadata.name
         if message and self._foreign.get(key) != message:
             self._context.reporter.record_event(reason, ref_of(resource), 0, message)
+        elif not message and self._foreign.get(key):
+            self._context.reporter.record_event("ProblemResolved", ref_of(resource), 0, reason)
         self._foreign[key] = message

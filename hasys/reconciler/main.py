@@ -239,7 +239,7 @@ class Agent:
             handle_database_request=lambda request: handle_database_request(request, config.name, self._databases),
             get_fencings=self.cache.fencings.values,
         )
-        on_reboot_failure = partial(self._report_node_failure, "NodeNotRebooted")
+        on_reboot_failure = partial(self._record_node_event, "NodeNotRebooted")
         self.reboot_handler = RebootHandler(
             config.name, config.reboot, self.cache, records, (self._run_reboot, on_reboot_failure)
         )
@@ -443,13 +443,12 @@ class Agent:
     async def run_boot_hook(self) -> None:
         """Run this node's boot hook (``commonStart`` in node.yaml), if it has one. See docs/reference/resources.md."""
         if self._config.common_start is not None:
-            cgroup, on_failure = (
-                Cgroup(self._base_cgroup.path / "common"),
-                partial(self._report_node_failure, "CommonStartFailed"),
+            cgroup = Cgroup(self._base_cgroup.path / "common")
+            await run_common_start(
+                self._config.common_start, cgroup, self._records, self._outputs, self._record_node_event
             )
-            await run_common_start(self._config.common_start, cgroup, self._records, self._outputs, on_failure)
 
-    def _report_node_failure(self, reason: str, cause: str) -> None:
+    def _record_node_event(self, reason: str, cause: str) -> None:
         self.reporter.record_event(reason, Ref("Node", "", self._config.name), 0, cause)
         self._tasks.start_soon(self.reporter.flush)
 

@@ -28,21 +28,29 @@ RETRY_SECONDS = 10.0
 
 
 async def run_common_start(
-    spec: BootCommand, cgroup: Cgroup, records: RuntimeRecords, outputs: OutputFiles, on_failure: Callable[[str], None]
+    spec: BootCommand,
+    cgroup: Cgroup,
+    records: RuntimeRecords,
+    outputs: OutputFiles,
+    record_event: Callable[[str, str], None],
 ) -> None:
     """Run the node's boot hook (``commonStart``) once per boot, and return when the node may take roles.
 
-    ``on_failure`` is called with the cause of each failure. Processes that the command leaves behind stay in
+    ``record_event`` takes a reason and a cause. Processes that the command leaves behind stay in
     ``cgroup``, which is never fenced.
     """
     if records.read(RECORD_GROUP, RECORD_NAME) is not None:
         return
+    has_failed = False
     while True:
         cause = await run_node_command(spec.command, spec.timeout, cgroup, outputs, RECORD_NAME)
         if not cause:
+            if has_failed:
+                record_event("ProblemResolved", "CommonStartFailed")
             break
         log.error("common start: %s", cause)
-        on_failure(cause)
+        record_event("CommonStartFailed", cause)
+        has_failed = True
         if spec.continue_on_failure:
             break
         await anyio.sleep(RETRY_SECONDS)

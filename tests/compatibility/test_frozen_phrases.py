@@ -106,6 +106,8 @@ def test_standing_move_blocker_causes_one_report_and_one_event() -> None:
     calls.record_event.assert_called_once_with("CannotLetGo", "a; b")
     driver.set_state(State.STOPPING)
     assert driver.condition.move_blocker == ""
+    check_risks(driver, mounts)
+    calls.record_event.assert_called_with("ProblemResolved", "CannotLetGo")
 
 
 def test_unset_status_fields_add_no_json_keys() -> None:

@@ -296,10 +296,12 @@ class PrimaryRole:
             self._dial(node, peer)
 
     def _check_remote_lag(self) -> None:
-        """Raise an event for each replica at another site that has become outdated."""
+        """Raise an event for each replica at another site that has become outdated, and one when none is any more."""
         for node in self._spools:
             status, now = self._replica_status(node, self._primary.in_sync_set.record), time.time()
             if status.current or now - (status.until or self._started_at) < OUTDATED_SECONDS:
+                if self._outdated == {node}:
+                    self._agent.send(Event("ProblemResolved", "CopyOutdated", node))
                 self._outdated.discard(node)
             elif node not in self._outdated:
                 self._outdated.add(node)

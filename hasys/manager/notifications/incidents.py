@@ -7,7 +7,7 @@ throttled. An outage that the manager observes itself, and its end, are sent wit
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from copy import deepcopy
 from dataclasses import dataclass, field
 
@@ -35,10 +35,21 @@ MAX_EVENTS = 50
 SEVERITIES = tuple(map(str, Severity))
 """The severities in ascending order."""
 REDUNDANCY_PROBLEMS = ("RedundancyLost", "PartnerDropped", "InstanceDropped")
+RESOLVED = "ProblemResolved"
+AGENT_PROBLEMS = (
+    "BackupRepositoryUnusable", "CannotLetGo", "CommonStartFailed", "CopyOutdated", "ForeignMount", "ForeignPrimary",
+    "InstanceFailed", "OthersMayMount", "RiskFound", "SettingsRefused", "StopBlocked",
+)  # fmt: skip
+"""The problems that an agent ends with ``RESOLVED``, each on its own node.
+
+An older or restarted agent may never report the end, so such a problem does not keep later incidents open.
+"""
+AGENT_PROBLEM_SECONDS = 30 * 86400.0
+"""These problems are forgotten when their group or node has had no event for this long."""
 RESOLVES: Mapping[str, tuple[str, ...]] = {
     "GroupRunning": (
         "GroupFailed", "GroupBlocked", "GroupDegraded", "StartFailed", "FailoverStarted", "RestartOnNode",
-        "ResourceFailed", "MonitorFailed",
+        "ResourceFailed", "MonitorFailed", "AddressTaken",
     ),
     "GroupStopped": ("GroupFailed", "GroupDegraded", "FailoverStarted", "RestartOnNode", "ResourceFailed"),
     "GroupDegraded": ("GroupFailed", "GroupBlocked", "FailoverStarted", "RestartOnNode"),
@@ -46,7 +57,9 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
     "MonitorRecovered": ("MonitorFailed",),
     "RedundancyBack": REDUNDANCY_PROBLEMS,
     "PartnerJoined": ("PartnerDropped",),
-    "InstanceJoined": ("InstanceDropped",),
+    "InstanceJoined": ("InstanceDropped", "InstanceFailed"),
+    RESOLVED: AGENT_PROBLEMS,
+    **dict.fromkeys(("GroupAdopted", "GroupHandedBack"), ("AdoptionBlocked",)),
     "BackupCompleted": ("BackupFailed", "BackupOverdue"),
     "WalArchiveResumed": ("WalArchiveFailing",),
     "NameWritten": ("NameNotWritten",),
@@ -129,7 +142,7 @@ class IncidentAggregator:
         if event.reason == "GroupDeleted":
             return list(self.troubles)
         is_deletion = event.reason == "ObjectDeleted" and event.regarding.kind != "Group"
-        reasons = PROBLEM_REASONS if is_deletion else RESOLVES.get(event.reason, ())
+        reasons = PROBLEM_REASONS if is_deletion else resolved_reasons(event)
         return [
             key
             for key in self.troubles
@@ -160,13 +173,18 @@ class IncidentAggregator:
     def _summarize(self) -> None:
         """Update the incident's severity. A late incident that is already over is at most a warning."""
         incident = self.incident
-        incident.over = all(severity == Severity.NORMAL for severity in self.troubles.values())
+        incident.over = all(self.troubles[key] == Severity.NORMAL for key in self.open_problems(incident.events))
         worst = worst_event_severity(incident)
         if incident.late and incident.over:
             worst = min(worst, str(Severity.WARNING), key=severity_rank)
         incident.grade = max([worst, *(self.alerted[key] for key in self.cleared())], key=severity_rank)
         if _failover_start(incident) is None:
             self.failover_at = None
+
+    def open_problems(self, events: Iterable[objects.Event] = ()) -> list[str]:
+        """Return the keys of the problems that are certainly open. One in ``AGENT_PROBLEMS`` must be in ``events``."""
+        reported = {problem_key(event) for event in events if event.reason in AGENT_PROBLEMS}
+        return [key for key in self.troubles if key in reported or problem_reason(key) not in AGENT_PROBLEMS]
 
     def warnings(self) -> list[objects.Event]:
         """Return the unsent events that are not Normal."""
@@ -257,7 +275,8 @@ class IncidentAggregator:
     def is_idle(self, now: float) -> bool:
         """Return whether the aggregator can be deleted: it has no problems, work, events or recent notification."""
         quiet = self.told is None or not 0 <= now - self.told < REPEAT_SECONDS
-        return quiet and not (self.troubles or self.work or self.incident.events)
+        problems = self.troubles if now - self.last < AGENT_PROBLEM_SECONDS else self.open_problems()
+        return quiet and not (problems or self.work or self.incident.events)
 
 
 def has_come(due: float, now: float) -> bool:
@@ -291,6 +310,11 @@ def _drop_least_important_event(incident: pb.Incident) -> None:
     incident.left_out += 1
 
 
+def resolved_reasons(event: objects.Event) -> tuple[str, ...]:
+    """Return the reasons of the problems that the event can end."""
+    return (event.cause,) if event.reason == RESOLVED else RESOLVES.get(event.reason, ())
+
+
 def problem_key(event: objects.Event, reason: str = "") -> str:
     """Return the key in ``IncidentAggregator.troubles`` for the event's object and a reason, by default the event's
     own.
@@ -299,7 +323,7 @@ def problem_key(event: objects.Event, reason: str = "") -> str:
     peer = event.cause.partition(": ")[0]
     if event.reason in _PEER_REASONS and not {" ", "/"}.intersection(peer):  # an older agent gives only the error
         return f"{key} {peer}"
-    return f"{key} {event.node}" if event.reason == "InstanceJoined" else key
+    return f"{key} {event.node}" if event.reason in ("InstanceJoined", RESOLVED, *AGENT_PROBLEMS) else key
 
 
 def problem_reason(key: str) -> str:

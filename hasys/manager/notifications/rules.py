@@ -11,7 +11,7 @@ from functools import lru_cache
 from zoneinfo import ZoneInfo
 
 from hasys.manager.notifications import manager_event_reasons
-from hasys.manager.notifications.incidents import RESOLVES, severity_rank, worst_event_severity
+from hasys.manager.notifications.incidents import resolved_reasons, severity_rank, worst_event_severity
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model import business_groups
 from hasys.model.coded_messages import msg
@@ -57,7 +57,7 @@ def _has_wanted_event(rule: pb.Rule, incident: pb.Incident) -> bool:
             continue
         if event.type != Severity.NORMAL and severity_rank(event.type) >= severity_rank(rule.grade):
             return True
-        resolved = set(RESOLVES.get(event.reason, ()))
+        resolved = set(resolved_reasons(event))
         own = {"RedundancyLost"} if event.reason == "RedundancyBack" else resolved  # replicas have their own end
         if resolved and (own <= ignored or resolved & ignored_here):
             continue

@@ -220,7 +220,7 @@ class NotificationState:
         added = aggregator.incident.events[-1]
         self.on_event(pb.Incident(
             cluster=cluster, cluster_name=cluster_name, group=group, node=node, events=[added],
-            grade=max([added.type, *ended], key=severity_rank), over=not aggregator.troubles,
+            grade=max([added.type, *ended], key=severity_rank), over=not aggregator.open_problems([added]),
         ))  # fmt: skip
 
     def ensure_aggregator(self, cluster: str, group: str, node: str) -> IncidentAggregator:

@@ -183,6 +183,8 @@ class PendingStops:
                 self._record_event("StopBlocked", Ref(KIND.name, group, name), 0, cause)
             return False
         log.info("%s/%s: stopped after a fence or a forced stop", group, name)
-        self._reported.discard((name, record))
+        if (name, record) in self._reported:
+            self._reported.remove((name, record))
+            self._record_event("ProblemResolved", Ref(KIND.name, group, name), 0, "StopBlocked")
         marker.request_path.unlink(missing_ok=True)
         return True

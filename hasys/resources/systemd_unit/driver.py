@@ -396,8 +396,10 @@ class SystemdService(Service):
         )
         self._set_warning(risks)
         if risks not in ("", self._risks):
-            self._risks = risks
             self._context.record_event("RiskFound", risks)
+        elif self._risks and not risks:
+            self._context.record_event("ProblemResolved", "RiskFound")
+        self._risks = risks
 
     def _set_warning(self, message: str) -> None:
         """Set the warning that is shown while the unit runs."""

@@ -464,6 +464,8 @@ class SharedDiskDriver(Driver):
         for reason, finding in risks.items():
             if finding not in self._risks.get(reason, ""):  # A list that only got shorter is not reported again.
                 self.context.record_event(reason, finding)
+            elif not finding and self._risks.get(reason):
+                self.context.record_event("ProblemResolved", reason)
         self._risks = risks
 
     async def _fail_if_broken(self, mount: Mount) -> bool:

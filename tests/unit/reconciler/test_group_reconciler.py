@@ -664,7 +664,7 @@ async def test_shared_disk_mounted_manually_on_standby_is_unmounted_unless_in_us
         agent.mounts.holders.clear()
         await settle(RESYNC_SECONDS + 1)
         assert agent.mounts.mounted == []
-        assert agent.store.events() == ["ForeignMount", "ForeignMount"]
+        assert agent.store.events() == ["ForeignMount", "ForeignMount", "ProblemResolved"]
 
 
 @proves("B2")
@@ -678,11 +678,11 @@ async def test_b2_volume_left_primary_by_fence_is_demoted_on_standby(tmp_path: P
         agent.put(group("n2", 4), data)
         await settle(2 * RESYNC_SECONDS)
         assert agent.mounts.mounted == []
-        assert agent.store.events() == ["ForeignMount", "ForeignPrimary"]
+        assert agent.store.events() == ["ForeignMount", "ForeignPrimary", "ProblemResolved"]
         agent.drbd.held = False
         await settle(RESYNC_SECONDS + 1)
         assert agent.drbd.primary == set()
-        assert agent.store.events() == ["ForeignMount", "ForeignPrimary", "ForeignPrimary"]
+        assert agent.store.events()[3:] == ["ForeignPrimary", "ProblemResolved"]
 
 
 async def test_holders_of_device_are_killed_to_demote_it_after_fence(tmp_path: Path) -> None:

@@ -43,7 +43,9 @@ class CommonStartHarness:
         before = anyio.current_time()
         config = BootCommand(("prepare",), **changes)  # type: ignore[arg-type]
         records = RuntimeRecords(self.directory / "r")
-        await node_boot_hook.run_common_start(config, Cgroup(self.directory), records, outputs, self.causes.append)
+        await node_boot_hook.run_common_start(
+            config, Cgroup(self.directory), records, outputs, lambda reason, cause: self.causes.append(cause)
+        )
         outputs.remove_group_files(node_boot_hook.RECORD_GROUP)
         return anyio.current_time() - before
 
@@ -70,6 +72,7 @@ async def test_failed_command_is_retried_and_blocks_all_roles(harness: CommonSta
     assert harness.causes == [
         english("application.exit_status", status=1),
         english("application.script_timeout", seconds=3),
+        "CommonStartFailed",  # the cause of ProblemResolved
     ]
 
 

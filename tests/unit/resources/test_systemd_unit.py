@@ -238,6 +238,9 @@ async def test_running_unit_that_loses_its_cgroup_is_reported(tmp_path: Path) ->
         assert harness.condition[0] is State.RUNNING
         assert has_message(harness.condition[1], "systemd_unit.no_cgroup")
         assert harness.events == ["RiskFound"]
+        (tmp_path / "v1").rename(harness.systemd.cgroups)
+        await anyio.sleep(60)
+        assert harness.events == ["RiskFound", "ProblemResolved"]
 
 
 async def test_restart_by_operator_is_not_a_crash(tmp_path: Path) -> None:

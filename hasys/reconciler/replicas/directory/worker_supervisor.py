@@ -55,7 +55,7 @@ ABANDON_SECONDS = 1.0
 """The time after which a killed worker that is still blocked on its disk is abandoned."""
 STOP_TIMEOUT_SECONDS = 60.0
 """The time that a worker has to bring the other replicas up to date after the unmount."""
-_REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ReplicaModified", "WritesDiverged"})
+_REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ProblemResolved", "ReplicaModified", "WritesDiverged"})
 """The worker events that are recorded as cluster events."""
 PROBE_AFTER_SECONDS = 5.0
 """The time without a message after which the worker is probed."""

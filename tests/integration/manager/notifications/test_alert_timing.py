@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 import sqlalchemy as sa
 
-from hasys.manager.database import Database
 from hasys.manager.database.tables import OPEN_INCIDENTS
-from hasys.manager.v1 import manager_pb2 as pb
 from tests.support.manager.notifications.event_builders import event, failover
-from tests.support.manager.notifications.harness import NotificationHarness, mail_contact
+from tests.support.manager.notifications.harness import NotificationHarness, world
 from tests.support.manager.statuses import with_majority, without_majority
 from tests.support.messages import has_message
 
+__all__ = ["world"]
 pytestmark = pytest.mark.anyio
 FAILED_OVER = "[Warning] web is running on n2 after a failover - factory"
 
@@ -23,16 +21,6 @@ FAILED_OVER = "[Warning] web is running on n2 after a failover - factory"
 @pytest.fixture
 def anyio_backend() -> str:
     return "asyncio"
-
-
-@pytest.fixture
-async def world(database: Database, tmp_path: Path) -> NotificationHarness:
-    result = NotificationHarness(database, tmp_path)
-    await result.start()
-    result.store.put_contact(mail_contact())
-    result.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Warning"))
-    await result.advance(1)
-    return result
 
 
 async def _titles_after(world: NotificationHarness, reason: str, seconds: float = 6) -> list[str]:

@@ -248,6 +248,7 @@ async def test_stops_after_a_fence_run_in_reverse_order_until_they_succeed(node:
         assert [name for name in ("volume", "lun") if StopMarker(node.records, "web", name).exists()] == ["volume"]
         node.script("stop", "")
         await until(lambda: not StopMarker(node.records, "web", "volume").exists())
+        await until(lambda: "ProblemResolved: StopBlocked" in node.events)
     assert not list(node.directory.glob("*.state"))
 
 

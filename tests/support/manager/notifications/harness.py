@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import pytest
+
 from hasys.manager.cluster_state import ClusterState
 from hasys.manager.database import Database
 from hasys.manager.notifications.channels import SendError
@@ -98,3 +100,14 @@ class NotificationHarness:
         """Return the subjects of the messages that were sent since the last call."""
         subjects, self.sent = [message.subject for _, message in self.sent], []
         return subjects
+
+
+@pytest.fixture
+async def world(database: Database, tmp_path: Path) -> NotificationHarness:
+    """Return a running dispatcher whose contact ``kim`` has the default rule."""
+    result = NotificationHarness(database, tmp_path)
+    await result.start()
+    result.store.put_contact(mail_contact())
+    result.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Warning"))
+    await result.advance(1)
+    return result
