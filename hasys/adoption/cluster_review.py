@@ -34,6 +34,15 @@ def review_plan(plan: AdoptionPlan, policy: str, sites: Mapping[str, str], fenci
             for obj in _select(plan, "OcfResource")
             if _uses_disk(obj["spec"])
         ]
+    if policy == SAFE and any(_may_start_replica(obj["spec"]) for obj in _select(plan, "Command")):
+        plan.obstacles.append(
+            msg(
+                "adoption.backup_script_with_safe",
+                "a notify script runs for BACKUP, and the two-node policy safe never promotes a BACKUP, so a MASTER "
+                "that restarts empty could erase its replica; add a witness or choose another policy (see 'hasys docs "
+                "two-nodes')",
+            )
+        )
     for obj in _select(plan, "Fencing"):
         if obj["metadata"]["name"] in fencings:
             result.objects.remove(obj)
@@ -43,6 +52,10 @@ def review_plan(plan: AdoptionPlan, policy: str, sites: Mapping[str, str], fenci
 
 def _select(plan: AdoptionPlan, kind: str) -> list[dict[str, Any]]:
     return [obj for obj in plan.result.objects if obj["kind"] == kind]
+
+
+def _may_start_replica(spec: Mapping[str, Any]) -> bool:
+    return bool(spec.get("standbyNeedsActive")) and spec["standby"]["command"] != ["true"]
 
 
 def _uses_disk(spec: Mapping[str, Any]) -> bool:

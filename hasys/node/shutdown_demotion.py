@@ -24,8 +24,9 @@ WAIT_SECONDS = 5.0
 
 
 def find_commands(config: NodeConfig) -> list[pb.CommandStep]:
-    """Return the Commands in the agent's disk cache that have ``standby``."""
-    return [obj.command for obj in persistent_object_cache.read_objects(config) if obj.command.spec.HasField("standby")]
+    """Return the Commands in the agent's disk cache whose ``standby`` may run although no Active is known."""
+    commands = (obj.command for obj in persistent_object_cache.read_objects(config))
+    return [each for each in commands if each.spec.HasField("standby") and not each.spec.standby_needs_active]
 
 
 async def demote_commands(config: NodeConfig, commands: list[pb.CommandStep], on_error: ProgressCallback) -> None:

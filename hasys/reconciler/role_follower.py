@@ -1,6 +1,8 @@
 """Tell each Command that has ``standby`` which role this node has in its group.
 
 The role follows from the guard, the links and the monitors of this node, so it is also known without a quorum.
+With ``standbyNeedsActive``, a node becomes a Standby only of another node: two services that replicate from each other
+lose their data when one of them restarts empty.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import Link
 from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import concat, join_texts
+from hasys.model.placement_records import Phase
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.resources.adoption_records import RuntimeRecords
@@ -35,6 +38,8 @@ POLL_SECONDS = 0.5
 """The interval at which the links and the monitors are consulted. The loss of a group is noticed at once."""
 BOOT_TIMEOUT_SECONDS = 90.0
 EXIT_TIMEOUT_SECONDS = 2.0
+CATCH_UP_SECONDS = 3.0
+"""The time that the cache gets to catch up with a leader that has returned."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +88,8 @@ class RoleFollower:
             if stored is not None and adoption_phase(stored) is AdoptionPhase.TAKING_OVER:
                 is_holder = stored.status.adoption.holders.get(group) == self._deps.node
                 scripts.assume(Role.ACTIVE if is_holder else Role.STANDBY)
+            if command.spec.standby_needs_active and stored is not None and stored.status.assignment.stopped:
+                scripts.forget_standby()  # The replica may restart empty, so the next start prefers the last Active.
         phase = adoption_phase(stored)
         for followed in self._followed.get(group, {}).values():
             if phase is not None and phase.is_handed_back:
@@ -150,12 +157,11 @@ class RoleFollower:
         if not cache.synced or followed.uid in self._find_commands(group):
             return False
         stored = cache.groups.get(group)
-        is_leaving = (
-            stored is None
-            or stored.metadata.HasField("deleting")
-            or all(node.name != self._deps.node for node in stored.spec.nodes)
-        )
-        return not (is_leaving and followed.scripts.role is Role.ACTIVE)
+        if stored is None or stored.metadata.HasField("deleting"):
+            must_demote = not followed.scripts.spec.standby_needs_active
+        else:
+            must_demote = all(node.name != self._deps.node for node in stored.spec.nodes)
+        return not (must_demote and followed.scripts.role is Role.ACTIVE)
 
     def _select_role(self, followed: _Followed) -> Role | None:
         """Return the role whose script must have run, or None to run nothing now."""
@@ -172,7 +178,31 @@ class RoleFollower:
         must_decide = current is Role.ACTIVE or (current is None and deps.cache.stale)
         if has_fault is None and not must_decide:
             return None
-        return Role.FAULT if has_fault else Role.STANDBY
+        role = Role.FAULT if has_fault else Role.STANDBY
+        return None if self._awaits_active(followed, role) else role
+
+    def _awaits_active(self, followed: _Followed, role: Role) -> bool:
+        """Return whether ``standbyNeedsActive`` keeps the script of this role from running now."""
+        deps, group, spec = self._deps, followed.ref.group, followed.scripts.spec
+        if not spec.standby_needs_active:
+            return False
+        stored = deps.cache.groups.get(group)
+        if stored is None or stored.metadata.HasField("deleting") or stored.status.assignment.stopped:
+            return True
+        if role is Role.FAULT and spec.HasField("fault"):
+            return False
+        status = stored.status
+        if deps.cache.stale or status.assignment.node in ("", deps.node):
+            return True
+        # The other node's script is not awaited, because it may need what `standby` releases.
+        cannot_start = status.phase in (Phase.FAILED, Phase.BLOCKED) or (
+            status.phase not in (Phase.RUNNING, Phase.DEGRADED) and bool(status.waits or status.placement_wait)
+        )
+        if cannot_start and followed.scripts.role is Role.ACTIVE:
+            return True
+        # After a takeover without a quorum, the cached assignment still names the node that was lost.
+        is_newer = status.assignment.epoch > deps.guard.released_epoch(group)
+        return not is_newer and deps.guard.leader_uptime() < CATCH_UP_SECONDS
 
     def _has_lost_link(self, group: str) -> bool:
         deps, stored = self._deps, self._deps.cache.groups.get(group)

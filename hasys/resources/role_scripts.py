@@ -107,6 +107,12 @@ class RoleScripts:
             self._record, self._ready_at = _Record(role), 0.0
             self._save()
 
+    def forget_standby(self) -> None:
+        """Count the node as a working Standby only after ``standby`` has run again."""
+        if self.role is Role.STANDBY:
+            self._record.role, self._record.error, self._ready_at = "", "", math.inf
+            self._save()
+
     def interrupt(self) -> None:
         """End a script that is still running, with its process group. Daemons have left that group."""
         if self._child is not None and not self._child.has_exited():
@@ -123,10 +129,12 @@ class RoleScripts:
                 await self._run(role, self._paths)
 
     async def activate(self, paths: ServicePaths, wait_for_permit: Callable[[], Awaitable[None]]) -> str:
-        """Run the script of the Active, and return its error or "". It can rely on ``standby`` having run before."""
+        """Run the script of the Active, and return its error or "". After a boot or a fault, ``standby`` runs
+        first, unless it needs another Active.
+        """
         async with self._lock:
             await self._wait_for_turn()
-            if self.role in (None, Role.FAULT):
+            if self.role in (None, Role.FAULT) and not self.spec.standby_needs_active:
                 await self._run(Role.STANDBY, self._paths)
             await wait_for_permit()
             await self._run(Role.ACTIVE, paths)

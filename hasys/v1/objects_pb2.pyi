@@ -5202,8 +5202,11 @@ class CommandSpec(_message.Message):
     ON_START_FAILURE_FIELD_NUMBER: _builtins.int
     STANDBY_FIELD_NUMBER: _builtins.int
     FAULT_FIELD_NUMBER: _builtins.int
+    STANDBY_NEEDS_ACTIVE_FIELD_NUMBER: _builtins.int
     on_start_failure: Global___OnFailure.ValueType
     """With Continue, a failed undo does not block the stop either."""
+    standby_needs_active: _builtins.bool
+    """Run standby only while another node is known to be Active. Set it if standby makes the service a replica of another node."""
     @_builtins.property
     def run(self) -> Global___Script: ...
     @_builtins.property
@@ -5229,10 +5232,11 @@ class CommandSpec(_message.Message):
         on_start_failure: Global___OnFailure.ValueType = ...,
         standby: Global___Script | None = ...,
         fault: Global___Script | None = ...,
+        standby_needs_active: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["fault", b"fault", "run", b"run", "standby", b"standby", "undo", b"undo"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "fault", b"fault", "on_start_failure", b"on_start_failure", "run", b"run", "standby", b"standby", "undo", b"undo"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "fault", b"fault", "on_start_failure", b"on_start_failure", "run", b"run", "standby", b"standby", "standby_needs_active", b"standby_needs_active", "undo", b"undo"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -44,15 +44,15 @@ class NotifyTranslator:
                 self._result.record_behavior_difference(text, owner.line)
         if names:
             text = msg(
-                "keepalived.no_master",
-                "while the group is stopped or has no quorum, every node is BACKUP; scripts that make each node a "
-                "replica of the other must allow for that",
+                "keepalived.no_promotion",
+                "no BACKUP becomes MASTER without a quorum or under the two-node policy safe, so a replica keeps "
+                "following a MASTER that restarts empty; use a witness, and let the service keep its data on disk",
             )
             self._result.record_behavior_difference(text, owner.line)
         return names
 
     def _add_command(self, group: str, scripts: Mapping[str, object], after: Sequence[str]) -> str:
-        spec = {**scripts, "onStartFailure": "Continue"}
+        spec = {**scripts, "standbyNeedsActive": True, "onStartFailure": "Continue"}
         return self._result.add_object(
             "Command", "notify", {**spec, **({"after": list(after)} if after else {})}, group
         )

@@ -14,7 +14,7 @@ import pytest
 
 from hasys.lab import booted
 from hasys.lab.shell import until
-from tests.support.lab.adoption import adopt, phases, run_adopt
+from tests.support.lab.adoption import adopt, create_cluster, phases, run_adopt
 from tests.support.lab.booted import skip_without_systemd
 from tests.support.lab.environment import VIP, lab_or_skip
 from tests.support.lab.instrumented import Cluster
@@ -109,6 +109,7 @@ class Running:
 MASTER = Running("MASTER", addresses=1, routes=1, units=1, primaries=1)
 BACKUP, FAULT = Running("BACKUP"), Running("FAULT")
 FAILED_MASTER = replace(FAULT, primaries=1)
+FORMER_MASTER = replace(MASTER, addresses=0, routes=0)
 
 
 class Pair:
@@ -156,6 +157,12 @@ class Pair:
         self.cluster.lab.power_on(node)
         booted.wait_booted(self.cluster.machine(node), TIMEOUT_SECONDS)
 
+    def restart_empty(self, node: str, peer: str) -> None:
+        """Restart Redis without its data, and check that the peer keeps every write."""
+        self.run(node, "systemctl stop cache; rm -f /run/dump.rdb; systemctl start cache")
+        until(lambda: "link_status:down" not in self.run(peer, "redis-cli info"), TIMEOUT_SECONDS, "any replication")
+        assert self.run(peer, "redis-cli get writes").strip() == str(self.writes)
+
     def adopt(self) -> None:
         self.cluster.wait_ready(TIMEOUT_SECONDS)
         adopt(self.cluster, "n2", "keepalived")
@@ -171,9 +178,11 @@ class Pair:
 
 
 @pytest.fixture(scope="module")
-def pair() -> Iterator[Pair]:
+def pair(request: pytest.FixtureRequest) -> Iterator[Pair]:
+    """Yield a pair with a witness, or with the two-node policy that the test passes as a parameter."""
     with lab_or_skip() as lab:
-        cluster = Cluster(lab, profile="wan")
+        policy = getattr(request, "param", "")
+        cluster = create_cluster(lab, policy=policy) if policy else Cluster(lab, profile="wan")
         with skip_without_systemd():
             booted.start(cluster, whole=True)
         cluster.wait_ready(TIMEOUT_SECONDS)
@@ -239,24 +248,42 @@ def test_same_things_run_on_the_same_nodes(pair: Pair, scenario: Callable[[Pair]
         pair.expect(n1=MASTER, n2=BACKUP)
 
 
-def test_stopped_group_runs_nowhere_and_keeps_its_data(pair: Pair) -> None:
+def test_replica_that_restarts_empty_in_a_stopped_group_erases_nothing(pair: Pair) -> None:
+    """The empty replica is on the preferred node, so the group must not start there either."""
     pair.adopt()
+    pair.cluster.hasys("switchover", "web", "--to", "n2")
+    pair.expect(n1=BACKUP, n2=MASTER)
     pair.cluster.hasys("stop", "web")
-    pair.expect(n1=BACKUP, n2=BACKUP)
+    pair.restart_empty("n1", peer="n2")
+    pair.expect(n1=replace(BACKUP, primaries=1), n2=FORMER_MASTER)
     pair.cluster.hasys("start", "web")
+    pair.expect(n1=BACKUP, n2=MASTER)
+    pair.cluster.wait_redundant("web", TIMEOUT_SECONDS)
+    pair.cluster.hasys("switchover", "web", "--to", "n1")
+    pair.expect(n1=MASTER, n2=BACKUP)
+    pair.revert()
+
+
+def test_replica_that_restarts_empty_without_a_quorum_erases_nothing(pair: Pair) -> None:
+    pair.adopt()
+    for name in ("w", "n2"):
+        pair.cluster.lab.power_off(name)
+    pair.expect(n1=FORMER_MASTER)
+    for name in ("n2", "w"):
+        pair.power_on(name)
     pair.expect(n1=MASTER, n2=BACKUP)
     pair.revert()
 
 
 @pytest.mark.parametrize("is_isolated", [False, True])
-def test_node_on_which_hasys_stops_becomes_backup(pair: Pair, is_isolated: bool) -> None:
+def test_node_on_which_hasys_stops_becomes_backup_once_it_knows_the_master(pair: Pair, is_isolated: bool) -> None:
     pair.adopt()
     machine = pair.cluster.machine("n1")
     if is_isolated:
         machine.drop()
     machine.run("systemctl", "stop", "hasys-demo-n1", timeout=TIMEOUT_SECONDS)
     machine.switch.heal()
-    pair.expect(n1=BACKUP, n2=MASTER)
+    pair.expect(n1=FORMER_MASTER if is_isolated else BACKUP, n2=MASTER)
     machine.run("systemctl", "start", "hasys-demo-n1", timeout=TIMEOUT_SECONDS)
     pair.expect(n1=MASTER, n2=BACKUP)
     pair.revert()
@@ -268,4 +295,17 @@ def test_differing_arguments_are_refused_before_any_change(pair: Pair) -> None:
     pair.run("n2", f"cp /run/saved {CONFIG_PATH}")
     assert has_message(result.stderr, "adopt_keepalived.commands_differ"), result.stdout + result.stderr
     assert (result.returncode, phases(pair.cluster)) == (1, set())
+    pair.expect(n1=MASTER, n2=BACKUP)
+
+
+@pytest.mark.parametrize("pair", ["alone-allowed"], indirect=True)
+def test_two_nodes_have_one_master_after_a_partition_and_a_power_loss(pair: Pair) -> None:
+    pair.adopt()
+    pair.cluster.machine("n2").drop()
+    until(lambda: pair.observe("n2") == MASTER, TIMEOUT_SECONDS, "the takeover", 0.5)
+    assert pair.observe("n1") == MASTER
+    pair.cluster.machine("n2").switch.heal()
+    pair.expect(n1=MASTER, n2=BACKUP)
+    pair.cluster.wait_redundant("web", TIMEOUT_SECONDS)
+    power_loss(pair)
     pair.expect(n1=MASTER, n2=BACKUP)

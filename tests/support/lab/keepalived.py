@@ -47,7 +47,7 @@ vrrp_instance web {{
     track_script {{
         not_broken
     }}
-    notify /etc/keepalived/notify
+    {notify} /etc/keepalived/notify
 }}
 include conf.d/*.conf
 """
@@ -76,13 +76,13 @@ systemctl --no-reload enable keepalived
 class KeepalivedLab:
     """A hasys cluster without groups, on whose nodes keepalived holds two addresses."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, notify: str = "notify") -> None:
         self.cluster, self.lab = cluster, cluster.lab
         self.machines = [cluster.machine(name) for name in cluster.nodes]
         for machine in self.machines:
             values = {
                 "node": machine.name, "vip": VIP, "vip6": VIP6, "web_priority": 200 if machine.name == "n1" else 50,
-                "api_priority": 200 if machine.name == "n2" else 50,
+                "api_priority": 200 if machine.name == "n2" else 50, "notify": notify,
             }  # fmt: skip
             machine.run("sh", "-ec", _INSTALL, _CONFIG.format(**values), _INCLUDED.format(**values))
         for machine in self.machines:
@@ -151,6 +151,7 @@ def keepalived_lab(policy: str = "") -> Iterator[KeepalivedLab]:
         cluster = create_cluster(lab, policy=policy)
         with skip_without_systemd():
             booted.start(cluster, whole=True)
-        keepalived = KeepalivedLab(cluster)
+        # An adoption refuses a script for BACKUP under the policy safe.
+        keepalived = KeepalivedLab(cluster, "notify_master" if policy == "safe" else "notify")
         cluster.wait_ready()
         yield keepalived

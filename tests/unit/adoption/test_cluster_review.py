@@ -6,6 +6,7 @@ import pytest
 
 from hasys.adoption.cluster_review import review_plan
 from hasys.adoption.product import AdoptionPlan
+from hasys.importing import keepalived
 from hasys.importing.result import ImportResult
 from tests.support.messages import has_message
 
@@ -61,3 +62,13 @@ def test_existing_fencing_object_is_not_replaced() -> None:
     review_plan(plan, "", SITES, ["n2"])
     assert [obj["metadata"]["name"] for obj in plan.result.objects if obj["kind"] == "Fencing"] == ["n1"]
     assert has_message(plan.result.skipped[0], "adoption.fencing_exists")
+
+
+@pytest.mark.parametrize("policy", ["", "safe", "alone-allowed"])
+@pytest.mark.parametrize("setting", ["notify", "notify_backup", "notify_master"])
+def test_backup_script_is_refused_if_no_backup_would_be_promoted(policy: str, setting: str) -> None:
+    text = f"vrrp_instance shop {{\n{setting} /switch\nvirtual_ipaddress {{\n192.0.2.1/24\n}}\n}}"
+    plan = AdoptionPlan(keepalived.translate(text, list(SITES)), holders={"shop": "n1"}, nodes=list(SITES))
+    review_plan(plan, policy, SITES, ())
+    is_refused = policy == "safe" and setting != "notify_master"
+    assert codes(plan.obstacles) == (["backup_script_with_safe"] if is_refused else [])

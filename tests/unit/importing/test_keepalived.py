@@ -63,6 +63,7 @@ def test_instances_become_groups_and_notify_scripts_become_a_command() -> None:
     assert imported["Command/notify"] == {
         "run": {"command": ["/etc/keepalived/up.sh", "now"]},
         "standby": {"command": ["/etc/keepalived/down.sh"]},
+        "standbyNeedsActive": True,
         "fault": {"command": ["true"]},
         "onStartFailure": "Continue",
         "after": ["ip-192-0-2-10", "ip-192-0-2-11", "ip-2001-db8-5"],  # The addresses are up when it runs.
@@ -193,6 +194,7 @@ def test_generic_notify_script_gets_state_and_runs_as_script_user() -> None:
     assert specs(result)["Command/notify"] == {
         "run": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "MASTER", "120"], "user": "ops"},
         "standby": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "BACKUP", "120"], "user": "ops"},
+        "standbyNeedsActive": True,
         "fault": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "FAULT", "120"], "user": "ops"},
         "onStartFailure": "Continue",
         "after": ["ip-192-0-2-10"],

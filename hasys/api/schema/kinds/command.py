@@ -16,6 +16,8 @@ def _check_spec(step: pb.CommandStep) -> Iterator[tuple[str, str]]:
         yield "spec.undo", msg("validation.undo_with_standby", "cannot be combined with standby: remove one of the two")
     if step.spec.HasField("fault") and not step.spec.HasField("standby"):
         yield "spec.standby", msg("validation.fault_without_standby", "is missing: it runs when a fault ends")
+    elif step.spec.standby_needs_active and not step.spec.HasField("standby"):
+        yield "spec.standby", msg("validation.standby_missing", "is missing: add it, or remove standbyNeedsActive")
 
 
 def _required_cluster_level(step: pb.CommandStep) -> tuple[str, int] | None:

@@ -41,7 +41,14 @@ class Node(DriverHarness):
         self.stale = False
         self.has_failed_monitor: bool | None = False
         self.epoch = self.released = self.polls = 0
-        self.boot_state = "running"
+        self.boot_state, self.uptime = "running", 0.0
+
+    def assign(self, node: str, epoch: int, *, stopped: bool = False, **status: Any) -> None:
+        assignment = pb.Assignment(node=node, epoch=epoch, stopped=stopped)
+        self.groups["web"].status.CopyFrom(pb.GroupStatus(assignment=assignment, **status))
+
+    def leader_uptime(self) -> float:
+        return self.uptime
 
     def set_script(self, role: str, text: str) -> None:
         script = pb.Script(command=["sh", "-c", text], working_directory=str(self.directory))
@@ -215,6 +222,62 @@ async def test_exiting_agent_demotes_a_node_whose_script_still_runs(node: Node) 
         await follower.demote_before_exit()
     await until(lambda: not node.kept.is_alive())
     assert node.read_log().split() == ["standby", "run", "standby"]
+
+
+@pytest.mark.parametrize(
+    "status",
+    [
+        pytest.param({"node": "n1", "epoch": 1}, id="no quorum"),
+        pytest.param({"node": "n2", "epoch": 1}, id="after a two-node takeover"),
+        pytest.param({"node": "", "epoch": 2, "stopped": True}, id="stopped"),
+        pytest.param({"node": "n2", "epoch": 2, "phase": "Blocked"}, id="blocked"),
+        pytest.param({"node": "n2", "epoch": 2, "waits": "db"}, id="waiting"),
+    ],
+)
+async def test_former_active_follows_only_another_active(node: Node, status: dict[str, Any]) -> None:
+    node.command.spec.standby_needs_active = True
+    async with node.agent() as follower:
+        await node.start_group(follower)
+        node.assign(**status)
+        node.released = node.epoch
+        await follower.demote_before_exit()
+        assert await node.take_calls() == ["run"]
+        node.assign("n2", 3)
+        assert await node.take_calls() == ["standby"]
+
+
+async def test_older_assignment_counts_under_a_leader_and_the_disk_cache_never(node: Node) -> None:
+    node.command.spec.standby_needs_active = node.stale = True
+    node.assign("n2", 1)
+    async with node.agent():
+        assert await node.take_calls() == []
+        node.stale, node.released, node.uptime = False, 2, 60.0
+        assert await node.take_calls() == ["standby"]
+
+
+async def test_fault_needs_no_active_but_its_end_does(node: Node) -> None:
+    node.command.spec.standby_needs_active, node.has_carrier = True, False
+    async with node.agent() as follower:
+        assert await node.take_calls() == ["fault"]
+        node.has_carrier = True
+        assert await node.take_calls() == []
+        await node.start_group(follower)
+        assert (await node.take_calls(), follower.problems) == (["run"], {})
+        node.groups, node.released = {}, node.epoch
+        await until(lambda: not follower._followed)
+        assert node.read_log() == ""
+
+
+async def test_standby_of_a_stopped_group_is_not_ready_until_it_follows_again(node: Node) -> None:
+    node.command.spec.standby_needs_active = True
+    node.assign("n2", 1)
+    async with node.agent() as follower:
+        assert await node.take_calls() == ["standby"]
+        node.assign("", 2, stopped=True)
+        follower.reconcile("web")
+        assert (await node.take_calls(), list(follower.problems)) == ([], ["web"])
+        node.assign("n2", 3)
+        assert (await node.take_calls(), follower.problems) == (["standby"], {})
 
 
 def tracking_check(node: Node, script: str) -> ScriptCheck:
