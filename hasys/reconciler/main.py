@@ -364,7 +364,8 @@ class Agent:
             self.reporter.record_event,
             lambda: tasks.start_soon(self.monitors.send_metrics),
         )
-        self.roles: RoleFollower = RoleFollower(role_dependencies, tasks)
+        serving = group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING)
+        self.roles: RoleFollower = RoleFollower(role_dependencies, tasks, serving)
         self._context = NodeContext(
             node=config.name,
             cache=self.cache,
@@ -558,7 +559,7 @@ class Agent:
             group = self._groups[name] = GroupReconciler(name, self._context)
         delay = await group.reconcile()
         self.monitors.reconcile(name, group.serving_epoch, group.monitor_suspension)
-        self.roles.reconcile(name, is_stopped=group.is_stopped)
+        self.roles.reconcile(name, is_stopped=group.is_stopped, is_serving=bool(group.serving_epoch))
         if group.serving_epoch and self.guard.is_connected and self.policy.mode.policy in TIEBREAKER_POLICIES:
             await self._standalone_flag.reconcile(name, self.guard.session)
         self._adoptions.on_group_changed(name)

@@ -7,7 +7,7 @@ lose their data when one of them restarts empty.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -72,15 +72,22 @@ class _Followed:
 class RoleFollower:
     """Runs the ``standby`` and ``fault`` scripts of this node. The driver of each Command runs ``run``."""
 
-    def __init__(self, deps: RoleDependencies, tasks: TaskGroup) -> None:
+    def __init__(self, deps: RoleDependencies, tasks: TaskGroup, serving: Iterable[str] = ()) -> None:
+        """``serving`` has the groups that the previous agent left running."""
         self._deps, self._tasks = deps, tasks
+        self._serving = set(serving)
+        """The groups that have started completely on this node, and have not left it since."""
         self._followed: dict[str, dict[str, _Followed]] = {}
         """The Commands, by group and UID."""
         self._boot_deadline = anyio.current_time() + BOOT_TIMEOUT_SECONDS
         self._booted: set[str] = set()
 
-    def reconcile(self, group: str, *, is_stopped: bool = False) -> None:
+    def reconcile(self, group: str, *, is_stopped: bool = False, is_serving: bool = False) -> None:
         """Follow the group's Commands. ``is_stopped`` says that it is assigned here, but has been stopped."""
+        if is_serving:
+            self._serving.add(group)
+        elif is_stopped or (self._deps.guard.is_connected and not self._is_held(group)):
+            self._serving.discard(group)
         stored = self._deps.cache.groups.get(group)
         for command in self._find_commands(group).values():
             scripts = self.get_scripts(command)
@@ -110,6 +117,8 @@ class RoleFollower:
             commands[uid] = _Followed(scripts, ref, uid)
             self._tasks.start_soon(self._follow, commands[uid])
         commands[uid].scripts.spec = command.spec
+        if commands[uid].scripts.role is not Role.ACTIVE and self._is_active(commands[uid]):
+            commands[uid].scripts.assume(Role.ACTIVE)
         return commands[uid].scripts
 
     @property
@@ -169,9 +178,7 @@ class RoleFollower:
         phase = adoption_phase(deps.cache.groups.get(group))
         if not (deps.cache.synced and deps.guard.is_connected) or (phase is not None and not phase.is_managed):
             return None
-        plan = deps.guard.plan_of(group)
-        is_held = plan is not None and plan.epoch > deps.guard.released_epoch(group) and not followed.is_stopped
-        if (current is Role.ACTIVE and is_held) or self._is_finished(followed):
+        if self._is_active(followed) or self._is_finished(followed):
             return None
         has_fault = self._has_lost_link(group) or deps.has_failed_monitor(group)
         # Monitors do not run without a store, so a node that boots alone would wait for them in vain.
@@ -180,6 +187,19 @@ class RoleFollower:
             return None
         role = Role.FAULT if has_fault else Role.STANDBY
         return None if self._awaits_active(followed, role) else role
+
+    def _is_held(self, group: str) -> bool:
+        plan = self._deps.guard.plan_of(group)
+        return plan is not None and plan.epoch > self._deps.guard.released_epoch(group)
+
+    def _is_active(self, followed: _Followed) -> bool:
+        """Return whether the service is live here, which it can be before a Command or its ``standby`` is added."""
+        ref = followed.ref
+        if followed.is_stopped or not self._is_held(ref.group):
+            return False
+        if followed.scripts.role is Role.ACTIVE or ref.group in self._serving:
+            return True
+        return bool(self._deps.records.read(ref.group, ref.name))
 
     def _awaits_active(self, followed: _Followed, role: Role) -> bool:
         """Return whether ``standbyNeedsActive`` keeps the script of this role from running now."""

@@ -66,7 +66,13 @@ class CommandDriver(Driver):
         return self.context.is_adopting() or (record.get("command") == "done" and self._paths.is_record_current(record))
 
     def can_take_over(self, previous: Driver) -> bool:
-        return isinstance(previous, CommandDriver) and previous._paths.fingerprint == self._paths.fingerprint
+        if not isinstance(previous, CommandDriver):
+            return False
+        if self._spec.HasField("standby") and not previous._spec.HasField("standby"):
+            # A restart would run the former undo, which demotes the service as standby does.
+            old, new = (command_fingerprint(objects_pb2.CommandSpec(run=each._spec.run)) for each in (previous, self))
+            return old == new and previous.condition.state is State.RUNNING
+        return previous._paths.fingerprint == self._paths.fingerprint
 
     def take_over(self, previous: Driver) -> None:
         super().take_over(previous)

@@ -102,7 +102,7 @@ class RoleScripts:
         return bool(self._record.error) and self.role is not Role.ACTIVE and self.spec.on_start_failure != pb.Continue
 
     def assume(self, role: Role) -> None:
-        """Record a role whose script another cluster manager has run."""
+        """Record a role that the service has already, as after an adoption."""
         if self.role is not role:
             self._record, self._ready_at = _Record(role), 0.0
             self._save()

@@ -6,6 +6,7 @@ names, priorities and timing, and each node's script names its peer. Each scenar
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -286,6 +287,30 @@ def test_node_on_which_hasys_stops_becomes_backup_once_it_knows_the_master(pair:
     pair.expect(n1=FORMER_MASTER if is_isolated else BACKUP, n2=MASTER)
     machine.run("systemctl", "start", "hasys-demo-n1", timeout=TIMEOUT_SECONDS)
     pair.expect(n1=MASTER, n2=BACKUP)
+    pair.revert()
+
+
+def test_standby_that_is_added_later_runs_only_on_the_standby(pair: Pair) -> None:
+    def apply(name: str, *fields: str) -> None:
+        spec = {field: {"command": ["sh", "-c", f"echo {name}.{field} >>/run/calls"]} for field in fields}
+        metadata = {"name": name, "group": "web"}
+        pair.cluster.apply(
+            json.dumps({"apiVersion": "hasys/v1", "kind": "Command", "metadata": metadata, "spec": spec})
+        )
+
+    def wait_for_calls(node: str, last: str) -> list[str]:
+        until(lambda: last in pair.run(node, "cat /run/calls; true"), TIMEOUT_SECONDS, last)
+        return pair.run(node, "cat /run/calls").split()
+
+    pair.adopt()
+    apply("old", "run", "undo")
+    wait_for_calls("n1", "old.run")
+    apply("old", "run", "standby")
+    assert wait_for_calls("n2", "old.standby") == ["old.standby"]
+    apply("new", "run", "standby")
+    assert wait_for_calls("n1", "new.run") == ["old.run", "new.run"]
+    for name in ("old", "new"):
+        pair.cluster.hasys("delete", "command", name, "-g", "web")
     pair.revert()
 
 

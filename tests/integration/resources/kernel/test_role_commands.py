@@ -280,6 +280,38 @@ async def test_standby_of_a_stopped_group_is_not_ready_until_it_follows_again(no
         assert (await node.take_calls(), follower.problems) == (["standby"], {})
 
 
+async def test_running_command_that_gains_standby_runs_nothing_until_the_group_leaves(node: Node) -> None:
+    with_standby = node.command
+    node.command = pb.CommandStep(metadata=with_standby.metadata, spec=pb.CommandSpec(run=with_standby.spec.run))
+    node.set_script("undo", "echo undo >>said")
+    node.epoch = 1
+    context, paths = node.driver_context(node.epoch)
+    previous = CommandDriver(context, node.command.spec, paths)
+    async with node.agent() as follower:
+        async with running(previous):
+            node.command = with_standby
+        follower.reconcile("web")
+        assert await node.take_calls() == ["run"]
+        driver = CommandDriver(context, node.command.spec, paths, lambda: follower.get_scripts(node.command))
+        assert driver.can_take_over(previous)
+        driver.take_over(previous)
+        async with running(driver):
+            assert await node.take_calls() == []
+        node.released = node.epoch
+        assert await node.take_calls() == ["standby"]
+
+
+async def test_command_that_is_added_to_a_serving_group_skips_standby(node: Node) -> None:
+    added, node.command, node.epoch = node.command, pb.CommandStep(), 1
+    async with node.agent() as follower:
+        follower.reconcile("web", is_serving=True)
+        node.command = added
+        follower.reconcile("web")
+        assert await node.take_calls() == []
+        await node.start_group(follower)
+        assert await node.take_calls() == ["run"]
+
+
 def tracking_check(node: Node, script: str) -> ScriptCheck:
     runner = MonitorCommandRunner(Cgroup(node.base.path / "agent/check"), move_to=node.kept)
     spec = mpb.ScriptMonitor(command=["sh", "-c", script], working_directory=str(node.directory))
