@@ -20,8 +20,8 @@ from pathlib import Path
 from hasys.api.schema.manifest import load
 from hasys.api.schema.offline_validation import check_offline
 from hasys.importing import keepalived, pacemaker, patroni, safekit, sources
-from hasys.importing.pacemaker import PacemakerImport, Severity
-from hasys.importing.pacemaker.installed_agents import read_installed_agent
+from hasys.importing.pacemaker import PacemakerImport
+from hasys.importing.pacemaker.installed_agents import find_pacemaker_commands, read_installed_agent
 from hasys.importing.result import ImportResult
 from hasys.model.coded_messages import iter_coded_messages
 from hasys.model.errors import Refused
@@ -32,7 +32,6 @@ from hasys.v1 import objects_pb2 as pb
 
 OUTCOMES = {
     "complete": "applies with every resource, fence device and mandatory constraint",
-    "weakened": "applies with every resource, but without a fence device or a mandatory constraint",
     "partial": "applies without some resources or addresses, each with a reason",
     "refused": "is refused with a reason",
     "invalid": "is imported, but does not apply",
@@ -74,6 +73,7 @@ def translate(product: str, path: Path, include_inactive: bool) -> ImportResult:
     cluster = translate_pacemaker(text, include_inactive)
     if not cluster.has_groups:
         raise Refused("; ".join(item.describe() for item in cluster.losses) or "it has no resources")
+    cluster.check_equivalent()
     return cluster
 
 
@@ -84,7 +84,13 @@ def _find_messages(error: Refused, code: str) -> list[Mapping[str, str]]:
 
 def translate_pacemaker(text: str, include_inactive: bool) -> PacemakerImport:
     """Translate a file, with the nodes that a user would have to name."""
-    run = partial(pacemaker.translate, text, include_inactive=include_inactive, read_agent=read_installed_agent)
+    run = partial(
+        pacemaker.translate,
+        text,
+        include_inactive=include_inactive,
+        read_agent=read_installed_agent,
+        find_commands=find_pacemaker_commands,
+    )
     try:
         return run()
     except Refused as error:
@@ -121,8 +127,8 @@ def measure(product: str, path: Path, include_inactive: bool = False) -> Measure
     if isinstance(result, PacemakerImport):
         faults += check_agents(objects, result, found.absent_agents)
         found.reasons = [item.describe() for item in result.losses]
-        if severities := {item.severity for item in result.losses}:
-            found.outcome = "partial" if severities & {Severity.RESOURCE, Severity.STOPPED} else "weakened"
+        if result.losses:
+            found.outcome = "partial"
     elif result.lacks_address:
         found.outcome, found.reasons = "partial", ["a virtual address is not imported"]
     return Measurement("invalid", faults) if faults else found
@@ -149,7 +155,7 @@ def main() -> int:
             print(f"{'':11}{reason}")
     for outcome, meaning in OUTCOMES.items():
         print(f"{counts[outcome]:4} {outcome}: {meaning}")
-    whole = counts["complete"] + counts["weakened"]
+    whole = counts["complete"]
     for label, count in (("apply", whole + counts["partial"]), ("apply with no resource dropped", whole)):
         print(f"{count} of {len(files)} {label} ({count / max(1, len(files)):.0%})")
     print(f"{unchecked} of those that apply use an agent that is not installed, whose parameters were not checked")

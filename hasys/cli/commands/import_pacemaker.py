@@ -47,24 +47,32 @@ def create_command(print_manifest: Callable[[ImportResult, str], None]) -> click
     @click.option(
         "--include-inactive", is_flag=True, help="Also import stopped and unmanaged resources, to start them."
     )
+    @click.option("--strict", is_flag=True, help="Also fail if a stopped resource is left out.")
     @click.option(
-        "--strict", is_flag=True, help="Fail if a resource, fence device or mandatory constraint is left out."
+        "--force", is_flag=True, help="Print manifests that behave differently. Correct them before you apply them."
     )
-    def command(file: str, nodes: Sequence[str], renamed: dict[str, str], include_inactive: bool, strict: bool) -> None:
+    def command(
+        file: str, nodes: Sequence[str], renamed: dict[str, str], include_inactive: bool, strict: bool, force: bool
+    ) -> None:
         """Import the configuration of a Pacemaker cluster.
 
-        FILE is the output of 'cibadmin --query', 'pcs cluster cib' or 'crm configure show'. A resource that hasys
-        cannot run safely is left out, together with those that depend on it. Passwords are never printed.
+        FILE is the output of 'cibadmin --query', 'pcs cluster cib' or 'crm configure show'. The command fails if a
+        resource, fence device or mandatory setting cannot be translated. Passwords are never printed.
         """
+        if strict and force:
+            raise click.UsageError(msg("pacemaker_import.strict_with_force", "--strict and --force cannot be combined"))
         source = read_own_input(file)
         try:
             result = pacemaker.translate(
                 source.text, nodes, renamed=renamed, include_inactive=include_inactive,
                 read_agent=read_installed_agent, find_commands=find_pacemaker_commands,
             )  # fmt: skip
+            is_unusable = not result.has_groups or (strict and bool(result.losses))
+            if not (is_unusable or force):
+                result.check_equivalent()
         except Refused as error:
             raise Refused(concat(source.name, ": ", error)) from None
-        if not result.has_groups or (strict and result.losses):
+        if is_unusable:
             for loss in result.losses:
                 text = to_comment_text(translate(loss.describe(), err=True))
                 warn(msg("cli_import.skipped", "not translated: {message}", message=text))

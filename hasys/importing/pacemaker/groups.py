@@ -10,7 +10,7 @@ from typing import Any
 from hasys.importing.pacemaker.members import Member, Mode
 from hasys.importing.pacemaker.plan import PlannedGroup, reachable
 from hasys.importing.pacemaker.reader import no_equivalent
-from hasys.importing.pacemaker.report import PacemakerImport, Severity, Target
+from hasys.importing.pacemaker.report import Omission, PacemakerImport, Severity, Target
 from hasys.importing.pacemaker.resources import merge_volume
 from hasys.importing.pacemaker.values import INFINITY, PROMOTED, add_scores, format_seconds
 from hasys.importing.result import to_dns_label
@@ -251,6 +251,12 @@ class _GroupWriter:
                 "give the current primary the highest priority, because the first start keeps only that node's data",
             )
             self._note(text, member.primitive.line)
+            reason = msg(
+                "pacemaker_import.primary_needed",
+                "the promoted node is unknown, and the first start overwrites the data of the others; import the "
+                "output of 'cibadmin --query' while the resource runs",
+            )
+            self._result.hazards.append(Omission(member.primitive.line, member.primitive.id, reason, Severity.RESOURCE))
         return {}
 
     def _ranked_nodes(self, scores: dict[str, int]) -> list[dict[str, Any]]:

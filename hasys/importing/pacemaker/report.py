@@ -7,11 +7,13 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from hasys.importing.pacemaker.status import ClusterStatus
-from hasys.importing.result import ImportResult
-from hasys.model.coded_messages import concat, msg
+from hasys.importing.result import ImportResult, to_comment_text
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.errors import Refused
 
 SECRET_DIRECTORY = "/etc/hasys"  # noqa: S105
 """The directory of the files that the manifests name in ``secretFile``."""
+_MAX_LISTED = 20
 
 
 class Severity(enum.Enum):
@@ -70,6 +72,8 @@ class PacemakerImport(ImportResult):
     """The status section of the CIB, if it has one. It uses Pacemaker's ids and node names."""
     secrets: dict[str, dict[str, str]] = field(default_factory=dict, repr=False)
     """The parameters that belong in each ``secretFile``, by path. They must never be printed."""
+    hazards: list[Omission] = field(default_factory=list)
+    """The resources that are translated, but whose first start could discard data."""
 
     @property
     def losses(self) -> list[Omission]:
@@ -79,6 +83,21 @@ class PacemakerImport(ImportResult):
     @property
     def has_groups(self) -> bool:
         return any(item["kind"] == "Group" for item in self.objects)
+
+    def check_equivalent(self) -> None:
+        """Raise ``Refused`` unless the objects do what Pacemaker does. A stopped resource stays stopped without one."""
+        blockers = [item for item in (*self.hazards, *self.losses) if item.severity is not Severity.STOPPED]
+        if blockers:
+            reasons = (concat("  - ", to_comment_text(item.describe())) for item in blockers[:_MAX_LISTED])
+            raise Refused(
+                msg(
+                    "pacemaker_import.not_equivalent",
+                    "hasys would not behave as Pacemaker does, so nothing was imported:\n{reasons}\nchange the "
+                    "configuration or a copy of it; to correct the manifests yourself, run 'hasys import pacemaker "
+                    "--force'",
+                    reasons=join_texts("\n", reasons),
+                )
+            )
 
     def omit(self, line: int, subject: str, reason: str, severity: Severity = Severity.SETTING) -> None:
         self.omissions.append(Omission(line, subject, reason, severity))

@@ -107,7 +107,10 @@ def _translate_imported_config(request: pb.TranslateRequest) -> ImportResult:
             return result
         case "pacemaker":
             cluster = pacemaker.translate(text, nodes)
-            cluster.objects = cluster.objects if cluster.has_groups else []
+            if cluster.has_groups:
+                cluster.check_equivalent()
+            else:
+                cluster.objects = []
             return cluster
         case "patroni":
             return patroni.translate(text, nodes)

@@ -114,3 +114,9 @@ async def test_keepalived_config_that_would_not_fail_over_is_refused() -> None:
     text = "vrrp_instance web {\n virtual_ipaddress { 192.0.2.100/24 }\n track_file { flag }\n}\n"
     with pytest.raises(Refused, match=pattern("keepalived.essential_line")):
         await Manifests().translate(pb.TranslateRequest(product="keepalived", text=text, nodes=["n1"]), REQUESTER)
+
+
+async def test_pacemaker_config_that_would_lose_its_fence_device_is_refused() -> None:
+    text = "primitive web systemd:nginx\nprimitive power stonith:fence_sbd"
+    with pytest.raises(Refused, match=pattern("pacemaker_import.unsupported_fence_agent")):
+        await Manifests().translate(pb.TranslateRequest(text=text, nodes=["n1", "n2"]), REQUESTER)

@@ -134,14 +134,16 @@ def test_current_primary_is_first_because_the_first_start_keeps_its_data() -> No
     assert result.status is not None
     assert result.status.online == {"n1": False, "n2": True}
     assert specs(result)["Group/m"]["nodes"][0] == {"name": "n2", "priority": 150}
+    assert result.hazards == []
     assert pacemaker.parse_status(SHOP_XML) is None
 
 
 @proves("K5")
 @pytest.mark.parametrize("text", [SHOP_CRM, SHOP_XML], ids=["crm", "xml"])
 def test_command_detects_the_format_and_prints_a_manifest_that_applies(hasys: Run, text: str) -> None:
-    result = hasys("import", "-", "--strict", text=text)
+    result = hasys("import", "-", "--force", text=text)  # The samples do not show which node is promoted.
     assert result.exit_code == 0, result.output
+    assert pacemaker.translate(text).losses == []
     assert SECRET not in result.output
     assert "/etc/hasys/fence-n1.secret" in result.stderr
     assert hasys("apply", "-", "--dry-run", text=result.stdout).exit_code == 0
@@ -149,12 +151,12 @@ def test_command_detects_the_format_and_prints_a_manifest_that_applies(hasys: Ru
 
 def test_command_reads_a_cib_that_is_larger_than_any_manifest(hasys: Run, tmp_path: Path) -> None:
     (tmp_path / "cib.xml").write_text(SHOP_XML.replace("<status/>", f"<status><!--{'x' * (5 << 20)}--></status>"))
-    assert "kind: Group" in hasys("import", "pacemaker", tmp_path).stdout
+    assert "kind: Group" in hasys("import", "pacemaker", tmp_path, "--force").stdout
 
 
 def test_command_reports_an_incomplete_import(hasys: Run) -> None:
     text = SHOP_CRM + "primitive old upstart:x\n"
-    lenient, strict = (hasys("import", "pacemaker", "-", *flags, text=text) for flags in ((), ("--strict",)))
+    lenient, strict = (hasys("import", "pacemaker", "-", *flags, text=text) for flags in (["--force"], ["--strict"]))
     assert (lenient.exit_code, strict.exit_code, strict.stdout) == (0, exit_codes.REFUSED, "")
     assert all(
         "upstart:x" in result.stderr and "not imported completely" in result.stderr for result in (lenient, strict)
@@ -165,8 +167,37 @@ def test_command_reports_an_incomplete_import(hasys: Run) -> None:
 
 
 @pytest.mark.parametrize(
+    "statement",
+    [
+        "primitive old upstart:x",
+        "primitive old systemd:old meta is-managed=false",
+        "primitive old systemd:old op monitor interval=5 on-fail=block",
+        "primitive old stonith:fence_sbd",
+        "primitive old ocf:heartbeat:redis\nms replicated old",
+    ],
+)
+def test_manifest_that_would_behave_differently_needs_force(hasys: Run, statement: str) -> None:
+    text = f"node n1\nnode n2\nprimitive web systemd:nginx\n{statement}\n"
+    plain, strict, forced = (hasys("import", "-", *flags, text=text) for flags in ([], ["--strict"], ["--force"]))
+    assert {(result.exit_code, result.stdout) for result in (plain, strict)} == {(exit_codes.REFUSED, "")}
+    assert "line 4: old" in plain.stderr
+    assert (forced.exit_code, "kind: Group" in forced.stdout) == (0, True)
+
+
+def test_stopped_resource_fails_only_a_strict_import(hasys: Run) -> None:
+    text = "node n1\nprimitive web systemd:nginx\nprimitive old systemd:old meta target-role=Stopped\n"
+    options = [], ["--strict"], ["--strict", "--force"]
+    assert [hasys("import", "-", *flags, text=text).exit_code for flags in options] == [0, exit_codes.REFUSED, 2]
+
+
+@pytest.mark.parametrize(
     ("text", "outcome"),
-    [("primitive a systemd:x", "complete"), ("primitive a systemd:x\ngroup g a b", "partial"), ("<x/>", "refused")],
+    [
+        ("primitive a systemd:x", "complete"),
+        ("primitive a systemd:x\nprimitive b systemd:y meta target-role=Stopped", "partial"),
+        ("primitive a systemd:x\ngroup g a b", "refused"),
+        ("<x/>", "refused"),
+    ],
 )
 def test_rate_tool_classifies_a_file(tmp_path: Path, text: str, outcome: str) -> None:
     (tmp_path / "input").write_text(text)
