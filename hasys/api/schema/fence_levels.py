@@ -18,6 +18,8 @@ POWER_ON_ATTEMPTS = 2
 """The number of attempts to switch a device on again."""
 
 _ADDRESS_OPTIONS = frozenset(("ip", "ipaddr", "plug", "port", "domain", "uuid"))
+_IMPORTED_WAIT_SECONDS = 24 * 3600
+"""The ``wait`` that the Pacemaker importer writes, which is the only trace of a Fencing's origin."""
 
 Level = list[pb.FencingDevice]
 
@@ -54,19 +56,11 @@ def explain_shared_levels(target: str, spec: pb.FencingSpec, fencings: Iterable[
     """Return why fencing ``target`` with ``spec`` could power off another node of ``fencings``, or "".
 
     The Pacemaker importer of 0.3.0 could give each node the devices of all nodes. Equal devices can also be correct:
-    the secret file may name the machine, or one address may lead to the peer over a direct cable.
+    the secret file may name the machine, or one address may lead to the peer over a direct cable. One equal level
+    therefore counts only in an imported Fencing.
     """
-    levels = [
-        level
-        for level in spec.levels
-        if all(not device.secret_file or not _ADDRESS_OPTIONS.isdisjoint(device.options) for device in level.devices)
-    ]
-    others = [
-        other.metadata.name
-        for other in fencings
-        if other.metadata.name != target and sum(level in other.spec.levels for level in levels) > 1
-    ]
-    if spec.nodes or not others:
+    others = [other.metadata.name for other in fencings if other.metadata.name != target and _is_shared(spec, other)]
+    if not others:
         return ""
     return msg(
         "fence_levels.shared",
@@ -76,6 +70,28 @@ def explain_shared_levels(target: str, spec: pb.FencingSpec, fencings: Iterable[
         target=target,
         other=min(others),
     )
+
+
+def _is_shared(spec: pb.FencingSpec, other: pb.Fencing) -> bool:
+    is_imported = _IMPORTED_WAIT_SECONDS in (spec.wait.seconds, other.spec.wait.seconds)
+    # That importer could set `nodes` too. A node that runs one device for two targets cannot reach both.
+    common = set(spec.nodes).intersection(other.spec.nodes or spec.nodes) - {other.metadata.name}
+    if spec.nodes and not (is_imported and common):
+        return False
+    minimum = 1 if is_imported else 2
+    if max(1, len(spec.levels)) < minimum:
+        return False
+    theirs = _identify_levels(other.spec)
+    return sum(level in theirs for level in _identify_levels(spec)) >= minimum
+
+
+def _identify_levels(spec: pb.FencingSpec) -> list[list[tuple[str, dict[str, str], str]]]:
+    """Return what each level switches, except the levels whose secret file may name the machine."""
+    return [
+        [(device.agent, dict(device.options), device.secret_file) for device in level]
+        for level in levels_of(spec)
+        if all(not device.secret_file or not _ADDRESS_OPTIONS.isdisjoint(device.options) for device in level)
+    ]
 
 
 def max_fence_seconds(spec: pb.FencingSpec) -> float:

@@ -46,7 +46,7 @@ def find_fencing_warnings(objects: Iterable[pb.Object], stored: Iterable[pb.Obje
 
 def _explain_refused_fence(group: pb.Group, get: Callable[[Ref], pb.Object | None]) -> str:
     objects = (get(Ref("Fencing", "", node.name)) for node in group.spec.nodes)
-    fencings = [obj.fencing for obj in objects if obj is not None and len(obj.fencing.spec.levels) > 1]
+    fencings = [obj.fencing for obj in objects if obj is not None]
     return next(filter(None, (explain_shared_levels(item.metadata.name, item.spec, fencings) for item in fencings)), "")
 
 

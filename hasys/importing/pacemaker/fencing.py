@@ -76,6 +76,7 @@ def write_fencing(config: Configuration, locations: LocationEvaluator, result: P
         for node in config.nodes
         if not _write_node(config, node, _levels(config, node, devices, result), action, timeout, result)
     ]
+    _confirm_equal_devices(result)
     reported = {item.subject for item in result.losses}
     for device in devices.values():
         if device.primitive.id not in {*result.resources, *reported}:
@@ -89,6 +90,24 @@ def write_fencing(config: Configuration, locations: LocationEvaluator, result: P
                 names=", ".join(unfenced),
             )
         )
+
+
+def _confirm_equal_devices(result: PacemakerImport) -> None:
+    """Set ``nodes`` for a pair whose separate devices look the same, as over direct cables, so that hasys uses them."""
+    specs = {obj["metadata"]["name"]: obj["spec"] for obj in result.objects if obj["kind"] == "Fencing"}
+    if len(specs) != 2 or len(result.nodes) != 2:
+        return
+    first, second = (
+        [
+            (device["agent"], device.get("options"))
+            for level in spec.get("levels", [{"devices": [spec]}])
+            for device in level["devices"]
+        ]
+        for spec in specs.values()
+    )
+    if any(device in second for device in first):
+        for name, spec in specs.items():
+            spec["nodes"] = [other for other in specs if other != name]
 
 
 def _read_device(

@@ -197,3 +197,30 @@ def test_levels_whose_secret_files_name_the_machine_may_look_the_same() -> None:
     shared = pb.FencingSpec(levels=[pb.FencingLevel(devices=[device]) for device in devices])
     other = pb.Fencing(metadata=pb.Metadata(name="n1"), spec=shared)
     assert fence_levels.explain_shared_levels("n2", shared, [other]) == ""
+
+
+def single_board(node: str, ip: str = "bmc", wait: int = 86400, runners: tuple[str, ...] = ()) -> pb.Fencing:
+    """Return a Fencing as version 0.3.0 imported it from a management board that lists several nodes."""
+    spec = pb.FencingSpec(agent="fence_ipmilan", options={"ip": ip}, secret_file="/etc/board", nodes=runners)
+    spec.wait.FromSeconds(wait)
+    return pb.Fencing(metadata=pb.Metadata(name=node), spec=spec)
+
+
+@pytest.mark.parametrize(
+    ("target", "other", "is_refused"),
+    [
+        (single_board("n2"), single_board("n1"), True),
+        (single_board("n2", runners=("n3",)), single_board("n1"), True),
+        (single_board("n2", runners=("n1",)), single_board("n1", runners=("n2",)), False),
+        (single_board("n2", ip="other"), single_board("n1"), False),
+        (single_board("n2", wait=60), single_board("n1", wait=60), False),
+    ],
+)
+def test_single_imported_device_of_two_nodes_is_refused(
+    target: pb.Fencing, other: pb.Fencing, is_refused: bool
+) -> None:
+    assert bool(fence_levels.explain_shared_levels("n2", target.spec, [target, other])) == is_refused
+    group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1"), pb.GroupNode(name="n2")]))
+    stored = {"n1": pb.Object(fencing=other), "n2": pb.Object(fencing=target)}
+    warning = explain_missing_fencing(pb.SystemdUnit(), group, lambda ref: stored[ref.name])
+    assert has_message(warning, "fence_levels.shared") == is_refused

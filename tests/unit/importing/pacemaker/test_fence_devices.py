@@ -78,3 +78,9 @@ def test_levels_that_name_a_node_replace_those_of_a_pattern() -> None:
     )
     found = specs(pacemaker.translate(cib(devices, rest=topology)))
     assert [found[f"Fencing/{node}"].get("agent") for node in ("n1", "n2")] == ["fence_apc", "fence_wti"]
+
+
+def test_separate_devices_with_one_address_name_their_runner() -> None:
+    """Over a direct cable, the same address leads to the board of the peer."""
+    found = specs(pacemaker.translate(boards("n1", "n2").replace("bmc-n2", "bmc-n1")))
+    assert [found[f"Fencing/{node}"].get("nodes") for node in ("n1", "n2")] == [["n2"], ["n1"]]
