@@ -45,6 +45,8 @@ disable_new_services() {
     [ ! -d "$root/run/systemd/system" ] || systemctl daemon-reload
 }
 
+# Steps of the release check run concurrently, and one must not remove the policy while another installs.
+exec 9<"$root/usr/sbin"; flock 9
 echo "setup: installing$missing"
 apt-get update -qq
 links_before=$(enabling_links) services_before=$(service_files) owns_policy=
@@ -55,4 +57,4 @@ if [ ! -e "$policy" ]; then
     printf '#!/bin/sh\nexit 101\n' >"$policy"; chmod +x "$policy"
 fi
 # shellcheck disable=SC2086
-DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends $missing >/dev/null
+DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends $missing >/dev/null 9<&-

@@ -53,6 +53,18 @@ def test_new_commit_voids_the_results_and_begins_with_the_last_failure(project):
     assert check(project, "release", "test", "deep") == (1, ["deep", "test"])
 
 
+def test_steps_run_concurrently_unless_they_share_packages_or_fill_the_machine(project):
+    os.mkfifo(project / "out/pipe")
+    (project / "out/long").write_text("timeout 60 cat out/pipe && exit 1")
+    (project / "out/manual").write_text("timeout 60 sh -c ': >out/pipe' && touch out/built")
+    for step in ("wine", "deep"):
+        (project / "out" / step).write_text("test -e out/built")
+    steps = ("long", "deep", "manual", "wine")
+    status, ran = check(project, "release", *steps)
+    assert (status, sorted(ran), ran[-1]) == (1, sorted(steps), "deep")
+    assert set(unfinished_release_steps(project)) & set(steps) == {"long"}
+
+
 def test_rotation_begins_with_the_oldest_result(project):
     assert check(project, "rotation", "long", "deep") == (0, ["long", "deep"])
     commit(project, "second")

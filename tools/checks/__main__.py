@@ -37,13 +37,13 @@ def main() -> int:
     runner, deadline = Runner(root, tree, options.kind, steps, options.make), time.monotonic() + 60 * options.minutes
     pending = [] if options.status else runner.pending(names)
     try:
-        outcomes = [runner.run(name) for name in pending if time.monotonic() < deadline]
+        passed = runner.run_all(pending, deadline)
     except KeyboardInterrupt:
         print("\nchecks: interrupted; repeat the command to continue", file=sys.stderr)
         return 130
     print("\n==== summary", *runner.summary(lists_files=options.status), sep="\n")
     # Unlike the release check, a rotation is meant to leave steps for its next turn.
-    return 0 if all(outcomes) and not (options.kind == "release" and runner.pending(names)) else 1
+    return 0 if passed and not (options.kind == "release" and runner.pending(names)) else 1
 
 
 if __name__ == "__main__":

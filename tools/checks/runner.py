@@ -1,21 +1,25 @@
-"""Run steps one after another, record their results, and skip what has passed on the same source tree."""
+"""Run steps, record their results, and skip what has passed on the same source tree."""
 
 from __future__ import annotations
 
 import os
 import shlex
 import subprocess
+import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import IO
 
 from tools.checks.results import STEP_VARIABLE, Result, StepLog, committed_tree, latest_outcome, step_log
-from tools.checks.steps import SIZES
+from tools.checks.steps import RUN_ALONE, SIZES, USE_PACKAGES
 
 _INHERITED_SETTINGS = ("MAKE", "MFLAGS", "PYTEST_", "HASYS_", "ARGS", "MARKS", "MINUTES", "SEED", "SUITES", "STEPS")
 """The prefixes of the variables that could change which tests a step runs."""
 _HOST_SETTINGS = ("HASYS_VM_", "HASYS_ROOTS")
+_CONCURRENT_STEPS = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +32,7 @@ class Runner:
     """``release`` or ``rotation``."""
     steps: Mapping[str, str]
     make: str = "make"
+    _stopping: threading.Event = field(default_factory=threading.Event)
 
     def log(self, name: str) -> StepLog:
         return step_log(self.root, self.tree, f"{self.kind}.{name}")
@@ -47,7 +52,7 @@ class Runner:
 
         return sorted((name for name in names if not self.log(name).has_passed()), key=rank)
 
-    def call_make(self, name: str, *options: str) -> bool:
+    def call_make(self, name: str, *options: str, output: IO[str] | None = None) -> bool:
         """Run the command of a step, and return whether it succeeded."""
         environment = {
             key: value
@@ -57,17 +62,53 @@ class Runner:
         environment |= {"HASYS_STRICT_SKIPS": "1", STEP_VARIABLE: str(self.log(name).path)}
         environment |= {} if name == "test" else SIZES
         arguments = self.steps[name].format(seed=int(self.tree[:6], 16))
-        print(f"==== make {arguments}", flush=True)
+        print(f"==== make {arguments}" + (f" >{output.name}" if output else ""), flush=True)
         command = [self.make, "--no-print-directory", *options, *shlex.split(arguments)]
-        return subprocess.run(command, cwd=self.root, env=environment, check=False).returncode == 0
+        return subprocess.call(command, cwd=self.root, env=environment, stdout=output, stderr=output) == 0
 
-    def run(self, name: str) -> bool:
+    def run_all(self, names: Sequence[str], deadline: float) -> bool:
+        """Run the steps that can start before the deadline, and return whether they passed."""
+        concurrent = [name for name in names if self.kind == "release" and name not in RUN_ALONE]
+        outcomes = []
+        for name in names:
+            if name not in concurrent or len(concurrent) == 1:
+                outcomes += self._run_in_order([name], deadline)
+            elif name == concurrent[0]:
+                outcomes += self._run_concurrently(concurrent, deadline)
+        return all(outcomes)
+
+    def _run_concurrently(self, names: Sequence[str], deadline: float) -> list[bool]:
+        sequences = [[name for name in names if name in USE_PACKAGES]]
+        sequences += [[name] for name in names if name not in USE_PACKAGES]
+        with ThreadPoolExecutor(_CONCURRENT_STEPS) as pool:
+            try:
+                futures = [pool.submit(self._run_in_order, steps, deadline, buffers=True) for steps in sequences]
+                return [passed for future in futures for passed in future.result()]
+            except BaseException:
+                self._stopping.set()  # Ctrl-C reaches the running steps, but not the threads that start the next ones.
+                raise
+
+    def _run_in_order(self, names: Sequence[str], deadline: float, *, buffers: bool = False) -> list[bool]:
+        run = self._run_buffered if buffers else self._run
+        return [run(name) for name in names if time.monotonic() < deadline and not self._stopping.is_set()]
+
+    def _run_buffered(self, name: str) -> bool:
+        """Run a step beside others, and print its output in one piece."""
+        path = self.log(name).path.with_suffix(".log")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with path.open("w", encoding="utf-8") as output:
+            passed = self._run(name, output)
+        print(f"==== output of {name}\n{path.read_text('utf-8', 'replace')}", flush=True)
+        return passed
+
+    def _run(self, name: str, output: IO[str] | None = None) -> bool:
         """Run a step, record its result, and return whether it passed."""
         began = time.monotonic()
         try:
-            passed = self.call_make(name)
+            passed = self.call_make(name, output=output)
         finally:
             if committed_tree(self.root) != self.tree:
+                self._stopping.set()
                 self.log(name).path.unlink(missing_ok=True)
                 raise SystemExit(f"checks: files changed during '{name}', so its results are void; see 'git status'")
         self.log(name).append(Result(passed, time.monotonic() - began))

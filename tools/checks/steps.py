@@ -31,6 +31,11 @@ RELEASE = {
     "powercuts": "powercuts ARGS='--times 5 --seed {seed}'",
 }  # fmt: skip
 
+RUN_ALONE = frozenset({"test", "deep", "vm-test", "newest-python"})
+"""The steps of the release check that fill two cores. The others have one cluster each, and mostly wait for it."""
+USE_PACKAGES = frozenset({"package-test", "install-test", "manual", "wine", "sdk"})
+"""The steps that run one after another, because they build and install the same files in dist/."""
+
 ROTATION = {
     **{
         suite: suite
