@@ -35,12 +35,21 @@ from hasys.resources.driver import (
 from hasys.resources.ocf_promotable import shared_state
 from hasys.resources.ocf_promotable.instance import BARRIER_SECONDS, PROMOTED_CODES, UNPROMOTED_CODES, Instance
 from hasys.resources.ocf_promotable.shared_state import CURRENT, OUTDATED, RESTARTED, notify
+from hasys.resources.ocf_promotable.standbys import Standbys
 from hasys.v1 import objects_pb2 as pb
 
 ELECTION_RETRY_SECONDS = 1.0
 """The delay between the monitor actions in which a resource agent can choose the next primary."""
 REPORT_GRACE_SECONDS = 2.0
 """The time that the other nodes get to report that their instances have stopped too, as after a blackout."""
+
+
+def _explain_absence(nodes: set[str]) -> str:
+    return msg(
+        "promotable.standby_absent",
+        "the Standby on {names} failed together with the primary, and may have been the only one with the last commits",
+        names=", ".join(sorted(nodes)),
+    )
 
 
 class PromotableDriver(Driver):
@@ -53,6 +62,7 @@ class PromotableDriver(Driver):
         self._paths, self._instance = paths, instance
         self._state, self._service = instance.state, instance.service
         self._node, self._epoch = context.instance.node, context.instance.epoch
+        self._standbys = Standbys(instance, context.record_event)
         self._policy = RestartPolicy(
             retries=spec_defaults.retries(spec.restart),
             start_time=duration_field_seconds(spec.restart, "start_time"),
@@ -129,7 +139,7 @@ class PromotableDriver(Driver):
     async def _supervise(self) -> str:
         """Watch the promoted instance and keep the record of its followers true. Return the cause of its failure."""
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(self._drop_departed_instances)
+            tasks.start_soon(self._standbys.watch)
             try:
                 cause = await self._wait_for_failure()
             except HasysError as error:
@@ -155,26 +165,6 @@ class PromotableDriver(Driver):
                 check_at = anyio.current_time() + await service.monitor_interval()
         return msg("promotable.processes_exited", "its processes have exited")
 
-    async def _drop_departed_instances(self) -> None:
-        while True:
-            with suppress(HasysError):
-                await self._drop_departed_once()
-            await self._state.wait_for_change()
-
-    async def _drop_departed_once(self) -> None:
-        def drop(state: pb.Promotion) -> None:
-            group = self._instance.group
-            # An instance that has stopped receives no writes, so the others miss nothing.
-            if state.primary == self._node and not self._service.has_lost_processes:
-                shared_state.drop(state, shared_state.find_departed(state, group), group)
-
-        before = self._state.record.current
-        departed = shared_state.find_departed(self._state.value, self._instance.group)
-        await self._state.change(drop)
-        for node in departed:
-            if node in before - self._state.record.current:
-                self.context.record_event("InstanceDropped", node)
-
     # ------------------------------------------------------------ promotion
     async def _promote(self) -> None:
         """Promote the instance.
@@ -188,9 +178,10 @@ class PromotableDriver(Driver):
         if service.local.is_fenceable and (service.has_lost_processes or not service.local.is_running):
             await self.stop(force=True)
         await self._wait_until_eligible_and_running()
-        is_forced = self._is_forced
+        is_forced, absent = self._is_forced, self._find_absent()
         if not is_forced and not service.local.is_fenceable:
             await self._wait_until_applied()
+            await self._wait_while_last_primary_starts()
             await self._wait_for_approval()
         async with instance.control:
             await instance.announce(self._claim, notify("pre", "promote", self._node), epoch=self._epoch)
@@ -200,6 +191,8 @@ class PromotableDriver(Driver):
             instance.follower.set_obstacle("")
         if is_forced:
             await instance.follower.give_up_backlog()
+            if absent:
+                self.context.record_event("CommitsGivenUp", _explain_absence(absent))
         result = await service.run("promote")
         if result.code != ExitCode.SUCCESS or (result := await service.monitor()).code not in PROMOTED_CODES:
             raise TemporaryError(result.cause)
@@ -209,7 +202,7 @@ class PromotableDriver(Driver):
             self.context.record_event("NotFenceable", cause)
         # Clients come only after this, so the other instances stay eligible until they follow.
         await instance.announce(self._mark_promoted, notify("post", "promote", self._node), epoch=self._epoch)
-        await self._drop_departed_once()
+        await self._standbys.drop_departed()
 
     async def _wait_until_eligible_and_running(self) -> None:
         """Wait until the instance runs. Raise ``PermanentError`` if another node has to take over instead."""
@@ -301,20 +294,46 @@ class PromotableDriver(Driver):
             return set()
         # An election compares what the instances have applied, and any of them may have acknowledged a write alone.
         group = self._instance.group
-        voters = set(group.nodes) - group.lost_nodes if self._state.record.elects else set()
+        is_compared = self._state.record.elects or self._service.is_semisynchronous
+        voters = set(group.nodes) - group.lost_nodes if is_compared else set()
         return shared_state.find_unfinished(self._state.value) & {self._node, *voters}
+
+    def _find_absent(self) -> set[str]:
+        """Return the failed Standbys that may have acknowledged commits which this one never received."""
+        record = self._state.record
+        if not self._service.is_semisynchronous or self._node not in record.current - {record.primary}:
+            return set()
+        return shared_state.find_absent(self._state.value, self._instance.group) - {self._node}
+
+    @property
+    def _is_last_primary_ready(self) -> bool:
+        return self._state.record.primary in self._state.record.current - self._instance.group.lost_nodes
+
+    async def _wait_for_absent_standbys(self) -> None:
+        """Wait for an instance that has every commit. Raise ``PermanentError`` if that is the last primary."""
+        while not self._is_forced and (absent := self._find_absent()):
+            record = self._state.record
+            # A server that has restarted has discarded its relay log, so only the last primary can replace it.
+            awaited = {record.primary} if absent & record.restarted else {record.primary, *absent}
+            waiting = explain_wait_for_nodes(awaited, self.context.instance.group, self._node)
+            self.set_state(State.STARTING, concat(_explain_absence(absent), "; ", waiting))
+            await self._state.wait_for_change()
+            if self._is_last_primary_ready:
+                raise PermanentError(_explain_absence(absent))
 
     async def _wait_until_applied(self) -> None:
         """Wait until the last primary's writes are applied. Raise ``PermanentError`` if another node must take over."""
-        deadline = anyio.current_time() + await self._service.timeout_of("notify")
-        quiet_until = anyio.current_time() + BARRIER_SECONDS
-        while nodes := self._find_unfinished():
+        # A switchover gets time to succeed. A failover gives way as soon as the last primary is back.
+        timeout = await self._service.timeout_of("notify") if self._is_last_primary_ready else 0.0
+        deadline, quiet_until = anyio.current_time() + timeout, anyio.current_time() + BARRIER_SECONDS
+        while True:
+            await self._wait_for_absent_standbys()
+            nodes = self._find_unfinished()
             record, obstacle = self._state.record, self._instance.follower.obstacle
             cause = concat(", ".join(sorted(nodes)), *((" (", obstacle, ")") if obstacle else ()))
-            if self._node not in record.current:
+            if not nodes or self._node not in record.current:
                 break
-            if anyio.current_time() >= deadline and record.primary in record.current - self._instance.group.lost_nodes:
-                # In a switchover, the demoted primary can serve again at once.
+            if anyio.current_time() >= deadline and self._is_last_primary_ready:
                 raise PermanentError(
                     msg(
                         "promotable.not_applied", "the received writes were not applied in time on {cause}", cause=cause
@@ -332,6 +351,19 @@ class PromotableDriver(Driver):
                 self.set_state(State.STARTING, message)
             await self._state.wait_for_change()
         await self._give_way_unless_eligible()
+
+    async def _wait_while_last_primary_starts(self) -> None:
+        """Let a returning primary take part in the election. It could not follow with commits that it never sent."""
+
+        def is_starting() -> bool:
+            record = self._state.record
+            status = self._service.resource.status.copies.get(record.primary, pb.CopyStatus())
+            is_returning = record.primary in record.restarted - self._instance.group.lost_nodes
+            return is_returning and self._node in record.current and status.state in ("Starting", "Unpromoted")
+
+        if self._service.is_semisynchronous:
+            with anyio.move_on_after(await self._service.timeout_of("start")):
+                await self._state.wait_until(lambda: not is_starting())
 
     async def _wait_for_approval(self) -> None:
         """Wait until the resource agent allows the promotion. Raise ``PermanentError`` if it prefers another node."""
@@ -364,13 +396,20 @@ class PromotableDriver(Driver):
         if record.needs_election(self._node):
             timeout = await self._service.timeout_of("notify")
             await self._instance.announce(notify("pre", "elect", self._node), timeout=timeout)
-            await self._state.change(shared_state.clear_scores)
+            await self._state.change(shared_state.clear_scores, self._forget_failed_primary)
             # An agent waits for a share of the clones, and outdated instances have no say.
             meta = {"clone_max": str(len(record.candidates | {record.primary}))}
         result = await self._service.monitor(meta=meta)
         if result.code not in UNPROMOTED_CODES:
             raise TemporaryError(result.cause)
         return self._state.record.find_choice(self._node)
+
+    def _forget_failed_primary(self, state: pb.Promotion) -> None:
+        """Keep a last primary that has returned and failed again from winning the election."""
+        is_down = state.primary in self._instance.group.lost_nodes or not self._state.instance(state.primary).running
+        if self._service.is_semisynchronous and is_down and self._node in self._state.record.current - {state.primary}:
+            shared_state.mark_stopped(state.primary)(state)
+            shared_state.clear_reboot_attributes(state.primary)(state)
 
     def _claim(self, state: pb.Promotion) -> None:
         """Make this node the primary of a new term. The transaction that does so checks that it may be."""
@@ -381,6 +420,8 @@ class PromotableDriver(Driver):
             return
         if not self._is_forced and (obstacle := record_of(state).find_obstacle(self._node)):
             raise PermanentError(obstacle)
+        if not self._is_forced and (absent := self._find_absent()):
+            raise TemporaryError(_explain_absence(absent))
         if not self._service.local.is_running or self._service.has_lost_processes:
             raise TemporaryError(msg("application.not_running", "the service is not running"))
         state.term, state.primary, state.epoch = state.term + 1, self._node, self._epoch

@@ -13,7 +13,15 @@ from hasys.model.errors import HasysError
 from hasys.ocf.exit_codes import ExitCode
 from hasys.resources.ocf_promotable import mysql
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
-from hasys.resources.ocf_promotable.shared_state import CURRENT, POLL_SECONDS, SharedState, mark_outdated
+from hasys.resources.ocf_promotable.shared_state import (
+    CURRENT,
+    POLL_SECONDS,
+    RESTARTED,
+    Change,
+    SharedState,
+    mark_commits_lost,
+    mark_outdated,
+)
 from hasys.v1 import objects_pb2 as pb
 
 RETRY_SECONDS = 1.0
@@ -43,8 +51,9 @@ class Follower:
     def _is_mysql(self) -> bool:
         return mysql.is_mysql(self._service.resource.spec.agent)
 
-    async def _client(self) -> mysql.Client:
-        return mysql.Client(await self._service.load_parameters())
+    def rule_out(self, state: pb.Promotion) -> None:
+        """Record that the instance no longer has the writes that it received."""
+        (mark_commits_lost if self._service.is_semisynchronous else mark_outdated)(self._node)(state)
 
     def set_obstacle(self, obstacle: str, *, is_final: bool = False) -> None:
         if not self.obstacle:
@@ -89,7 +98,7 @@ class Follower:
 
     async def _check_replica(self, term: int) -> str:
         """Record whether the replica is current, and return what keeps it from replicating."""
-        client, instance = await self._client(), self._state.instance(self._node)
+        client, instance = await self._service.create_client(), self._state.instance(self._node)
         status = await client.read_status()
         if self._state.record.term != term:
             return ""
@@ -117,9 +126,16 @@ class Follower:
 
     async def _join_if_caught_up(self, client: mysql.Client, status: mysql.ReplicaStatus, term: int) -> str:
         """Join once the replica has received what the primary has. Its start has deleted its relay log."""
-        target = await client.read_position(status["Master_Host"], status) if status.uses_gtids else ""
+        host = status["Master_Host"]
+        primary = await client.read_primary_on(host, status) if status.uses_gtids else mysql.PrimaryStatus("")
         for _ in range(CATCH_UP_POLLS):
-            if status.is_receiving and status.is_applying and not mysql.count_missing(status.received, target):
+            if (
+                status.is_receiving
+                and status.is_applying
+                and not mysql.count_missing(status.received, primary.position)
+            ):
+                if primary.is_alone and mysql.count_missing(status.received, await client.read_position(host, status)):
+                    break  # The primary has acknowledged further commits without waiting.
                 self._service.update_record(received=status.received)
                 await self._join(term)
                 break
@@ -149,7 +165,11 @@ class Follower:
         def leave(state: pb.Promotion) -> None:
             if state.term == term and state.promoted:
                 self._service.update_record(followed_term=0 if needs_restart else term)
-                mark_outdated(self._node)(state)
+                standbys = self._state.record.current - {state.primary}
+                if not self._service.is_semisynchronous or standbys <= {self._node}:
+                    mark_outdated(self._node)(state)
+                elif self._node in standbys:  # The primary drops it when the others have what it acknowledged.
+                    state.instances[self._node].data = RESTARTED
 
         await self._state.change(leave)
 
@@ -194,7 +214,7 @@ class Follower:
         """Keep an unapplied relay log from blocking a promotion that an operator has forced."""
         if self._is_mysql:
             with suppress(HasysError):
-                client = await self._client()
+                client = await self._service.create_client()
                 if (await client.read_status()).has_backlog:
                     await client.kill_replication()
 
@@ -204,7 +224,7 @@ class Follower:
 
     async def _check_relay_log(self) -> str:
         """Return why the relay log is not applied, or "". Rule the instance out if waiting for it is of no use."""
-        client, service = await self._client(), self._service
+        client, service = await self._service.create_client(), self._service
         status = await client.read_status()
         self._note_received(status)
         if status.has_lost(service.local.received):
@@ -226,7 +246,7 @@ class Follower:
                 await self._state.change(self._yield_to_last_primary)
         elif self._is_beyond_repair(status):
             self.set_obstacle(obstacle, is_final=True)
-            await self._withdraw(lambda: not self._find_peers())
+            await self._withdraw(self.rule_out, lambda: not self._find_peers())
         return obstacle
 
     async def _yield_to_complete_peer(
@@ -238,7 +258,7 @@ class Follower:
             with suppress(HasysError):
                 if not mysql.count_missing(await client.read_position(peer, status), self._service.local.received):
                     complete.add(peer)
-        await self._withdraw(lambda: bool(complete.intersection(self._find_peers())))
+        await self._withdraw(mark_outdated(self._node), lambda: bool(complete.intersection(self._find_peers())))
 
     def _yield_to_last_primary(self, state: pb.Promotion) -> None:
         """Rule out all Standbys once the last primary is back, because each may lack what this one acknowledged."""
@@ -247,9 +267,9 @@ class Follower:
             for node in record.current - {record.primary}:
                 mark_outdated(node)(state)
 
-    async def _withdraw(self, is_safe: Callable[[], bool]) -> None:
+    async def _withdraw(self, change: Change, is_safe: Callable[[], bool]) -> None:
         def withdraw(state: pb.Promotion) -> None:
             if self._may_succeed and is_safe():
-                mark_outdated(self._node)(state)
+                change(state)
 
         await self._state.change(withdraw)

@@ -3,7 +3,8 @@
 Three rules protect the data:
 
 - An instance starts only to follow a promoted primary, or if no running instance can be promoted. A primary that
-  restarts empty therefore never appears at the address from which current instances replicate.
+  restarts empty therefore never appears at the address from which current instances replicate. MariaDB keeps its data,
+  and also starts while a failover is stuck (:mod:`hasys.resources.ocf_promotable.last_primary`).
 - A current instance is stopped only while a primary serves, because it may have the last copy of the data in memory.
 - The store learns that an instance has stopped before the instance starts again.
 """
@@ -28,6 +29,7 @@ from hasys.resources.ocf.actions import ActionResult
 from hasys.resources.ocf_promotable import shared_state
 from hasys.resources.ocf_promotable.commands import Mode
 from hasys.resources.ocf_promotable.follower import Follower
+from hasys.resources.ocf_promotable.last_primary import LastPrimary
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
 from hasys.resources.ocf_promotable.shared_state import Change, GroupState, SharedState, last_sequence, notify
 from hasys.util.files import replace_file
@@ -57,6 +59,7 @@ class Instance:
         self.state = SharedState(services.node, resource, services.send)
         self.service = PromotableService(services, resource, self.state)
         self.follower = Follower(services, self.service, self.state, lambda: self.has_primary)
+        self._last_primary = LastPrimary(self.node, self.service, self.state, lambda: self.group)
         if predecessor is None or predecessor.is_finished:
             self.service.load_record()
         self.problem = ""
@@ -76,7 +79,7 @@ class Instance:
         self._failed_checks = 0
         self._check_at = self._start_at = self._started_at = -math.inf
         self._retry_delay = MIN_RETRY_SECONDS
-        self._last_status = ("", "")
+        self._last_status, self._has_failed = ("", ""), False
 
     @property
     def group(self) -> GroupState:
@@ -178,7 +181,7 @@ class Instance:
         try:
             if not await self._marker.exists():
                 if self.state.value.epoch and not self.service.local.is_running:
-                    await self.state.change(shared_state.mark_outdated(self.node))
+                    await self.state.change(self.follower.rule_out)
                 await self._marker.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 await to_thread.run_sync(replace_file, self._services.data_directory / self._marker.name, b"")
         except OSError as error:
@@ -197,7 +200,8 @@ class Instance:
     def _is_cold_start(self) -> bool:
         """Whether the group should run, and its primary has to start from its disk."""
         record = self.state.record
-        return bool(record.term and self.group.holder) and not record.promoted and not record.successors
+        has_no_successor = bool(record.term and self.group.holder) and not record.promoted and not record.successors
+        return has_no_successor or self._last_primary.is_needed
 
     @property
     def _is_driven(self) -> bool:
@@ -210,6 +214,7 @@ class Instance:
     async def _reconcile(self) -> None:
         async with self.control:
             service, group = self.service, self.group
+            self._last_primary.observe()
             if not self._is_registered:
                 await self._register()
             if self._is_driven:
@@ -226,6 +231,8 @@ class Instance:
                 return
             if service.local.is_running and self._needs_restart():
                 await self._stop()
+            if service.local.is_running and not self._failed_checks and self._last_primary.may_resume:
+                await self._last_primary.resume()
             is_due = anyio.current_time() >= self._start_at
             if not service.local.is_running and is_due and (self.has_primary or self._is_cold_start):
                 await self._start()
@@ -372,6 +379,8 @@ class Instance:
             instance = self.state.instance(node)
             if node == self.node and not self.service.local.is_running:
                 return True
+            if node in self._last_primary.find_blocked_standbys():
+                return True
             return not instance.running or instance.handled >= sequence or node in self.group.lost_nodes
 
         with anyio.move_on_after(timeout):
@@ -426,7 +435,15 @@ class Instance:
     async def _report_status(self) -> None:
         if self.is_settled and (status := self._describe()) != self._last_status:
             self._last_status = status
+            self._report_recovery(status[0])
             self._services.report_status(self.service.ref, *status)
+
+    def _report_recovery(self, state: str) -> None:
+        if state == "Broken":
+            self._has_failed = True
+        elif self._has_failed and state in ("Primary", "Following"):
+            self._has_failed = False
+            self.record_event("ProblemResolved", "InstanceFailed")
 
     def _describe(self) -> tuple[str, str]:
         local, record = self.service.local, self.state.record

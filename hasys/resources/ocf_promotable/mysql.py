@@ -27,11 +27,21 @@ _THREADS = (
     "SELECT GROUP_CONCAT(id) AS Threads FROM information_schema.processlist "
     r"WHERE user = 'system user' AND command <> 'Daemon'\G"
 )
+_PRIMARY = (
+    r"SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master%'\G SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_master%'\G "
+    r"SELECT @@gtid_binlog_pos AS Position\G"
+)
+"""The position is read last, so that it includes every commit from before the server began to wait for replicas."""
 _TLS_FILES = {"ssl-ca": "Master_SSL_CA_File", "ssl-cert": "Master_SSL_Cert", "ssl-key": "Master_SSL_Key"}
 
 
 def is_mysql(agent: str) -> bool:
     return is_standard_agent(agent, ("mariadb", "mysql"))
+
+
+def is_semisynchronous(agent: str) -> bool:
+    """Return whether the agent sets up semisynchronous replication with GTIDs, and syncs each commit."""
+    return is_standard_agent(agent, ("mariadb",))
 
 
 def primary_start_options(agent: str) -> str:
@@ -80,6 +90,11 @@ class ReplicaStatus:
         return f"{self['Gtid_IO_Pos']},{self.applied}" if self.uses_gtids else ""
 
     @property
+    def replicated(self) -> str:
+        """The position of what the server has received from a primary, without its own transactions."""
+        return f"{self['Gtid_IO_Pos']},{self['Slave_Pos']}"
+
+    @property
     def is_receiving(self) -> bool:
         return self["Slave_IO_Running"] == "Yes"
 
@@ -121,6 +136,31 @@ class ReplicaStatus:
         return ""
 
 
+@dataclass(frozen=True, slots=True)
+class PrimaryStatus:
+    """The position of a MariaDB server, and the state of its semisynchronous replication."""
+
+    position: str
+    is_alone: bool = False
+    """Whether the server should wait for a replica, but acknowledges commits without one."""
+    stall: str = ""
+    """Empty unless a commit is waiting. The value changes with each commit that a replica acknowledges."""
+    timeout: float = 10.0
+    """The seconds after which the server stops waiting."""
+
+
+def parse_primary_status(columns: Mapping[str, str]) -> PrimaryStatus:
+    values = {name.lower().removeprefix("rpl_semi_sync_master_"): value for name, value in columns.items()}
+    if values.get("enabled") != "ON":
+        return PrimaryStatus(values.get("position", ""))
+    return PrimaryStatus(
+        values["position"],
+        is_alone=values["status"] == "OFF" or (values["clients"], values["wait_no_slave"]) == ("0", "OFF"),
+        stall=values["yes_tx"] if values["wait_sessions"] != "0" else "",
+        timeout=int(values["timeout"]) / 1000,
+    )
+
+
 @dataclass(frozen=True, slots=True, repr=False)
 class Client:
     """Queries with the client program and the replication user of the agent. They raise ``TemporaryError``."""
@@ -130,6 +170,14 @@ class Client:
 
     async def read_status(self) -> ReplicaStatus:
         return await self._query_locally(_STATUS)
+
+    async def read_status_of(self, host: str) -> ReplicaStatus:
+        """Return the status of another server. Connect as the agent ``mariadb`` would to replicate from it."""
+        port = self.parameters.get("replication_port", "3306")
+        return await self._query(host, _STATUS, ["--protocol=tcp", f"--port={port}", "--ssl-verify-server-cert=0"])
+
+    async def read_primary(self) -> PrimaryStatus:
+        return parse_primary_status((await self._query_locally(_PRIMARY)).columns)
 
     async def kill_replication(self) -> None:
         """End the replication threads. ``STOP SLAVE``, which the agents run, waits for one that a lock holds up."""
@@ -144,12 +192,16 @@ class Client:
         return await self._query("localhost", statements, options)
 
     async def read_position(self, host: str, replica: ReplicaStatus) -> str:
-        """Return the position that another server has applied. Connect to it as the replica does to its primary."""
+        """Return the position that another server has applied."""
+        return (await self.read_primary_on(host, replica)).position
+
+    async def read_primary_on(self, host: str, replica: ReplicaStatus) -> PrimaryStatus:
+        """Return the status of another server. Connect to it as the replica does to its primary."""
         options = ["--protocol=tcp", f"--port={replica['Master_Port']}"]
         if replica["Master_SSL_Allowed"] == "Yes":
             options += "--ssl", *(f"--{name}={replica[key]}" for name, key in _TLS_FILES.items() if replica[key])
         options.append(f"--ssl-verify-server-cert={int(replica['Master_SSL_Verify_Server_Cert'] == 'Yes')}")
-        return (await self._query(host, r"SELECT @@gtid_binlog_pos AS Position\G", options))["Position"]
+        return parse_primary_status((await self._query(host, _PRIMARY, options)).columns)
 
     async def _query(self, host: str, statements: str, options: list[str]) -> ReplicaStatus:
         program, user = self.parameters.get("client_binary", "mysql"), self.parameters.get("replication_user", "root")
@@ -166,7 +218,8 @@ class Client:
         except OSError as error:
             cause = f"{program}: {error.strerror}"
         else:
-            columns = dict(re.findall(r"^ *(\w+): (.*)$", result.stdout.decode(errors="replace"), re.MULTILINE))
+            output = re.sub(r"Variable_name: (\w+)\n *Value:", r"\1:", result.stdout.decode(errors="replace"))
+            columns = dict(re.findall(r"^ *(\w+): (.*)$", output, re.MULTILINE))
             if result.returncode == 0:
                 return ReplicaStatus(columns)
             cause = program_output(result.stderr.decode(errors="replace").strip().rpartition("\n")[2][:200])

@@ -199,6 +199,14 @@ class PromotableService:
         defaults = {entry.name: entry.default for entry in (await self._runner.load()).parameters if entry.default}
         return {**defaults, **self._effective_resource().spec.parameters, **self._runner.secrets}
 
+    @property
+    def is_semisynchronous(self) -> bool:
+        """Whether a commit is acknowledged once the primary's disk and any one Standby have it."""
+        return mysql.is_semisynchronous(self.resource.spec.agent)
+
+    async def create_client(self) -> mysql.Client:
+        return mysql.Client(await self.load_parameters())
+
     async def validate(self) -> None:
         """Raise ``HasysError`` unless the agent is promotable and the secrets can be read.
 

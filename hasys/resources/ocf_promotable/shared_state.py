@@ -121,6 +121,13 @@ def find_unfinished(state: pb.Promotion) -> set[str]:
     return {node for node in record_of(state).current - {state.primary} if state.instances[node].handled < sequence}
 
 
+def find_absent(state: pb.Promotion, group: GroupState) -> set[str]:
+    """Return the Standbys that were lost or stopped before the primary could drop them, unless that primary runs."""
+    record = record_of(state)
+    present = record.current.intersection(group.nodes) - group.lost_nodes
+    return set() if state.primary in present else {*record.current, *record.restarted} - present - {state.primary}
+
+
 def notify(notification_type: str, operation: str, node: str) -> Change:
     """Return the change that sends a notification about an action on ``node`` to every running instance."""
     identifier = secrets.token_hex(8)
@@ -162,6 +169,18 @@ def mark_outdated(node: str) -> Change:
         if node in state.instances:
             state.instances[node].data = OUTDATED
             state.chosen = "" if state.chosen == node else state.chosen
+
+    return change
+
+
+def mark_commits_lost(node: str) -> Change:
+    """Return the change that rules out an instance, and the Standbys that may lack what it alone has acknowledged."""
+
+    def change(state: pb.Promotion) -> None:
+        record = record_of(state)
+        standbys = (record.current | record.restarted) - {state.primary}
+        for name in standbys if node in standbys else (node,):
+            mark_outdated(name)(state)
 
     return change
 

@@ -47,6 +47,58 @@ def wait_for_status(service: PromotableService, *texts: str) -> None:
     print(service.cluster.hasys("status"))
 
 
+@contextmanager
+def cut_replication(service: PromotableService, node: str) -> Iterator[None]:
+    """Silently drop the packets between the server on a node and the other servers."""
+    machine = service.cluster.machine(node)
+    peers = ", ".join(service.cluster.machine(name).address() for name in service.cluster.nodes if name != node)
+    machine.run("nft", "add table ip cut; add chain ip cut in { type filter hook input priority 0; }")
+    for port in ("sport", "dport"):
+        machine.run("nft", f"add rule ip cut in ip saddr {{ {peers} }} tcp {port} 3306 drop")
+    yield
+    machine.run("nft", "delete table ip cut")
+
+
+def test_blocked_failover_returns_to_the_last_primary() -> None:
+    with running_mariadb() as service:
+        session = lock_table(service, "n2")
+        service.lab.power_off("n1")
+        wait_for_status(service, english("promotable.relay_log_pending"))
+        service.lab.power_on("n1")
+        service.wait_for_writes()
+        assert service.is_promoted("n1")
+        sql(service, "n2", f"KILL {session}")
+        assert service.wait_settled() == "n1"
+        assert not service.find_lost_writes("n1")
+
+
+def test_failover_waits_if_the_standby_that_acknowledged_fails_with_the_primary() -> None:
+    with running_mariadb(("n1", "n2", "n3")) as service:
+        with cut_replication(service, "n3"):
+            service.wait_for_writes()
+            service.lab.power_off("n1")
+            service.kill("n2")
+        wait_for_status(service, english("promotable.standby_absent", names="n2"), "--accept-loss --to n3")
+        assert service.find_lost_writes("n3")
+        service.lab.power_on("n1")
+        assert service.wait_settled() == "n1"
+        assert not service.find_lost_writes("n1")
+
+
+def test_standby_is_not_promoted_after_the_primary_has_continued_alone() -> None:
+    with running_mariadb() as service:
+        with cut_replication(service, "n2"):
+            query = "SHOW STATUS LIKE 'Rpl_semi_sync_master_status'"
+            service.until(lambda: "OFF" in sql(service, "n1", query), "the primary to stop waiting")
+            service.wait_for_writes()
+            service.lab.power_off("n1")
+        wait_for_status(service, english("promotable.waiting_for_successor", names="n1", group="orders", node="n2"))
+        assert service.find_lost_writes("n2")
+        service.lab.power_on("n1")
+        assert service.wait_settled() == "n1"
+        assert not service.find_lost_writes("n1")
+
+
 def test_failover_waits_for_a_stopped_sql_thread_and_for_parallel_workers() -> None:
     """The resource agent reports success in both cases."""
     with running_mariadb() as service:

@@ -22,7 +22,7 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import PermanentError, ResourceInstance, State, StopTarget, TemporaryError
 from hasys.resources.ocf import actions
-from hasys.resources.ocf_promotable import follower, mysql
+from hasys.resources.ocf_promotable import follower, last_primary, mysql, standbys
 from hasys.resources.ocf_promotable.command_server import CommandServer
 from hasys.resources.ocf_promotable.commands import Mode, Response
 from hasys.resources.ocf_promotable.driver import PromotableDriver
@@ -76,7 +76,7 @@ class Node:
         self.server = CommandServer(self.directory / "commands", self.directory / "s", self._execute, cluster.tasks)
         self.services = NodeServices(
             name, self.base, self.records, self.outputs, self.directory / "data", self.server, cluster.tasks,
-            cluster.send, lambda _: cluster.group, lambda *_: None, lambda *event: cluster.events.append(str(event)),
+            cluster.send, lambda _: cluster.group, self._report, lambda *event: cluster.events.append(str(event)),
         )  # fmt: skip
         self.instance = Instance(self.services, self.localize(cluster.resource))
 
@@ -89,6 +89,9 @@ class Node:
     async def _execute(self, caller: str, argv: Sequence[str]) -> Response:
         return await self.instance.service.execute_command(Mode[caller.split()[1]], argv)
 
+    def _report(self, ref: object, state: str, message: str) -> None:
+        self.cluster.update(lambda resource: setattr(resource.status.copies[self.name], "state", state))
+
     def script(self, action: str, text: str) -> None:
         (self.directory / "script").write_text(text)
         (self.directory / "script").rename(self.directory / f"{action}.sh")
@@ -99,7 +102,16 @@ class Node:
 
     async def lose(self) -> None:
         await self.instance._end_supervision()
-        self.cluster.group = replace(self.cluster.group, lost_nodes=frozenset({self.name}))
+        self.cluster.group = replace(self.cluster.group, lost_nodes=self.cluster.group.lost_nodes | {self.name})
+
+    async def reconnect(self) -> None:
+        self.cluster.group = replace(self.cluster.group, lost_nodes=self.cluster.group.lost_nodes - {self.name})
+        await self.restart_agent()
+
+    async def reboot(self) -> None:
+        await self.instance.service.stop()
+        self.instance.service.delete_record()
+        await self.reconnect()
 
     async def restart_agent(self) -> None:
         await self.instance._end_supervision()
@@ -398,6 +410,16 @@ class MariaDB:
             "Slave_IO_Running": "Yes", "Slave_SQL_Running": "Yes",
         }  # fmt: skip
         self.primary_queries = 0
+        self.semisync = mysql.PrimaryStatus("", timeout=1.0)
+
+    async def read_primary(self) -> mysql.PrimaryStatus:
+        return replace(self.semisync, position=self.primary or "")
+
+    async def read_primary_on(self, host: str, replica: mysql.ReplicaStatus) -> mysql.PrimaryStatus:
+        return replace(self.semisync, position=await self.read_position(host, replica))
+
+    async def read_status_of(self, host: str) -> mysql.ReplicaStatus:
+        return await self.read_status()
 
     async def read_status(self) -> mysql.ReplicaStatus:
         return mysql.ReplicaStatus(dict(self.replica))
@@ -417,6 +439,8 @@ def mariadb(monkeypatch: pytest.MonkeyPatch) -> MariaDB:
     servers = MariaDB()
     monkeypatch.setattr(mysql, "Client", lambda _: servers)
     monkeypatch.setattr(follower, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(last_primary, "STUCK_SECONDS", 0)
+    monkeypatch.setattr(standbys, "CATCH_UP_SECONDS", 0.1)
     return servers
 
 
@@ -524,3 +548,143 @@ async def test_only_the_last_primary_of_mariadb_recovers_as_a_primary(tmp_path: 
         await cluster.nodes[0].promote()
         assert cluster.read_log("n1/options").startswith("--port=1 --loose-init-rpl-role=MASTER ")
         assert cluster.read_log("n2/options") == "--port=1\n"
+
+
+# ---------------------------------------------------------------- the return of the last primary
+async def block_failover(cluster: Cluster, mariadb: MariaDB) -> None:
+    """Lose n1, and let n2 wait for its relay log."""
+    n1, n2 = cluster.nodes
+    await n1.promote()
+    await n1.lose()
+    mariadb.primary = mariadb.replica["Gtid_IO_Pos"] = "0-1-9"
+    async with running(n2.assign()):
+        await cluster.until(lambda: bool(n2.instance.follower.fault))
+
+
+async def expect_return(node: Node, primary: Node, code: str) -> None:
+    """Reboot the last primary while the node waits, and expect the node to give way."""
+    driver = node.assign()
+
+    async def reboot() -> None:
+        await node.cluster.until(lambda: "--accept-loss" in driver.condition.message)
+        await primary.reboot()
+
+    node.cluster.tasks.start_soon(reboot)
+    with anyio.fail_after(waiting.LIMIT_SECONDS), pytest.raises(PermanentError, match=pattern(code)):
+        await driver.run()
+
+
+async def test_blocked_failover_gives_way_to_the_last_primary(
+    tmp_path: Path, mariadb: MariaDB, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(follower, "GRACE_SECONDS", 0)
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        await block_failover(cluster, mariadb)
+        await expect_return(n2, n1, "promotable.not_applied")
+        assert n1.instance.state.record.successors == {"n1", "n2"}
+        await n1.promote()
+
+
+async def test_standby_that_finishes_late_waits_for_the_start_of_the_last_primary(
+    tmp_path: Path, mariadb: MariaDB, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(follower, "GRACE_SECONDS", 0)
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        await block_failover(cluster, mariadb)
+        n1.script("start", f"until [ -e proceed ]; do sleep 0.01; done; {START_DAEMON}")
+        await n1.reboot()
+        await cluster.until(lambda: cluster.resource.status.copies["n1"].state == "Starting")
+        mariadb.replica["Slave_Pos"] = "0-1-9"
+        async with running(n2.assign()):
+            state = n2.instance.state
+            await cluster.until(lambda: state.instance("n2").handled == state.value.notifications[-1].sequence)
+            assert state.record.primary == "n1"
+            await anyio.Path(n1.directory / "proceed").touch()
+            await cluster.until(lambda: n2.is_promoted)
+
+
+@pytest.mark.parametrize("fault", ["does not start", "has an older disk", "is lost again"])
+async def test_blocked_standby_stays_eligible_if_the_last_primary(
+    tmp_path: Path, mariadb: MariaDB, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    monkeypatch.setattr(follower, "GRACE_SECONDS", 0)
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, n2 = cluster.nodes
+        await block_failover(cluster, mariadb)
+        n1.script("start", "exit 1" if fault == "does not start" else START_DAEMON)
+        mariadb.primary = "0-1-8" if fault == "has an older disk" else "0-1-9"
+        await n1.reboot()
+        await cluster.until(lambda: n1.instance.error_count > 0 or "n1" in n1.instance.state.record.current)
+        assert bool(n1.instance.state.record.find_obstacle("n1")) == (fault != "is lost again")
+        await n1.lose()
+        mariadb.replica["Slave_Pos"] = "0-1-9"
+        await n2.promote()
+        await cluster.until(lambda: "ProblemResolved" in str(cluster.events))
+
+
+# ---------------------------------------------------------------- commits that a Standby has never received
+@pytest.mark.parametrize("way_out", ["the Standby returns", "the primary returns", "force"])
+async def test_failover_waits_for_a_standby_that_failed_with_the_primary(
+    tmp_path: Path, mariadb: MariaDB, way_out: str
+) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB, nodes=("n1", "n2", "n3")) as cluster:
+        n1, n2, n3 = cluster.nodes
+        await n1.promote()
+        await n1.lose()
+        await n2.lose()
+        async with running(driver := n3.assign()):
+            await cluster.until(lambda: n3.is_promoted or "--accept-loss --to n3" in driver.condition.message)
+            assert has_message(driver.condition.message, "promotable.standby_absent", names="n2")
+        if way_out == "the primary returns":
+            await n2.reboot()
+            await cluster.until(lambda: "n2" in n2.instance.state.record.restarted)
+            await expect_return(n3, n1, "promotable.standby_absent")
+        elif way_out == "force":
+            cluster.group = replace(cluster.group, loss_accepted_epoch=cluster.epoch + 1)
+        else:
+            await n2.reconnect()
+        await (n1 if way_out == "the primary returns" else n3).promote()
+        assert ("CommitsGivenUp" in str(cluster.events)) == (way_out == "force")
+
+
+async def test_standby_that_returns_with_a_new_disk_does_not_end_the_wait(tmp_path: Path, mariadb: MariaDB) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB, nodes=("n1", "n2", "n3")) as cluster:
+        n1, n2, n3 = cluster.nodes
+        await n1.promote()
+        await n1.lose()
+        await n2.lose()
+        await n2.instance._forget_data()
+        await n2.reboot()
+        await cluster.until(lambda: n2.instance.is_settled)
+        assert n3.instance.state.record.successors == {"n1"}
+
+
+@pytest.mark.parametrize(("position", "current"), [("0-1-5", {"n1", "n3"}), ("0-1-6", {"n1"})])
+async def test_lost_standby_is_dropped_together_with_those_that_lack_its_commits(
+    tmp_path: Path, mariadb: MariaDB, position: str, current: set[str]
+) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB, nodes=("n1", "n2", "n3")) as cluster:
+        n1, n2, _ = cluster.nodes
+        async with running(await n1.promote()):
+            mariadb.primary = position
+            await n2.lose()
+            await cluster.until(lambda: "n2" not in n1.instance.state.record.current)
+            assert n1.instance.state.record.current == current
+
+
+@pytest.mark.parametrize("has_timed_out", [False, True])
+async def test_primary_drops_a_standby_that_does_not_acknowledge(
+    tmp_path: Path, mariadb: MariaDB, has_timed_out: bool
+) -> None:
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1, healthy = cluster.nodes[0], mariadb.semisync
+        cluster.update(lambda resource: resource.spec.check_interval.CopyFrom(duration(0.2)))
+        async with running(await n1.promote()):
+            mariadb.primary = "0-1-6"
+            mariadb.semisync = replace(healthy, is_alone=True) if has_timed_out else replace(healthy, stall="5")
+            await cluster.until(lambda: "InstanceDropped" in str(cluster.events))
+            assert n1.instance.state.record.current == {"n1"}
+            mariadb.semisync, mariadb.replica["Gtid_IO_Pos"] = healthy, "0-1-6"
+            await cluster.until(lambda: "n2" in n1.instance.state.record.current)
