@@ -178,7 +178,9 @@ def _release_deadline(builder: DecisionBuilder, group: Group) -> float:
     if group.phase is Phase.BLOCKED:
         return builder.now
     if group.phase is Phase.FAILING_OVER:
-        return builder.wait_start_time(group.seen.phase_since) + RELEASE_GRACE_SECONDS
+        # A failover can interrupt another one, and the phase is then older than the revocation.
+        moved_at = builder.now if builder.has_new_epoch(group.name) else builder.wait_start_time(group.seen.epoch_since)
+        return max(builder.wait_start_time(group.seen.phase_since), moved_at) + RELEASE_GRACE_SECONDS
     return builder.wait_start_time(group.seen.epoch_since) + group.stop_timeout + RELEASE_GRACE_SECONDS
 
 

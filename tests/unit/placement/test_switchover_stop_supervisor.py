@@ -139,6 +139,15 @@ def test_node_that_cannot_release_is_named_as_blocker_after_grace_period() -> No
     )
 
 
+def test_forced_failover_during_a_long_failover_gets_its_own_grace_period() -> None:
+    group = with_changes(moving_group(), assignment=Assignment("n1", 2), phase=Phase.FAILING_OVER, phase_since=30.0)
+    failover = Operation("failover-1", OperationType.FAILOVER, "db", "n2")
+    record = decide_for(group, failover, in_use=frozenset({"db"})).groups["db"]
+    assert (record.assignment.node, record.phase) == ("n2", Phase.FAILING_OVER)
+    moved = with_changes(replace(group, record=record), epoch_since=NOW - 1)
+    assert decide_for(moved, in_use=frozenset({"db"})).groups.get("db", record).phase is Phase.FAILING_OVER
+
+
 def test_switchover_to_node_failing_preflight_is_refused_before_anything_stops() -> None:
     record = GroupRecord(Assignment("n1", 1), Phase.RUNNING)
     group = Group("db", (Candidate("n1", 100), Candidate("n2", 50)), record=record)
