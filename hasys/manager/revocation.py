@@ -92,7 +92,7 @@ class ScheduleRevoker:
                 # The manager itself is only a Viewer. If the author may not cancel, the operation cannot start either.
                 with suppress(Denied):
                     cancel = pb.OperationSpec(
-                        type=pb.OperationSpec.Cancel, group=spec.group, cancels=name, reason=reason
+                        type=pb.OperationSpec.Cancel, group=spec.group, cancels=name, reason=reason, internal=True
                     )
                     await cluster.client.on_behalf(author.person, author.directory_groups).create_operation(cancel)
                     action = msg(

@@ -71,7 +71,7 @@ class Operation:
     cancels: str = ""
     """For ``CANCEL``, the scheduled operation to cancel."""
     is_internal: bool = False
-    """For ``RUN``, whether the command is one step of a hasys command and not an operator's own."""
+    """For ``RUN`` and ``CANCEL``, whether hasys itself has requested it and not an operator."""
     denied: str = ""
     """Why the requester is no longer authorized for this operation. Empty if they still are."""
 

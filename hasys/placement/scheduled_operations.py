@@ -58,7 +58,7 @@ def cancel(builder: DecisionBuilder, op: Operation) -> str:
     ):
         return msg("placement.cancel_already_started", "{operation} has already started", operation=op.cancels)
     builder.finish_operation(
-        replace(target, at=0),  # It is no longer scheduled, so its end is no warning.
+        target if op.is_internal else replace(target, at=0),  # An operator who cancels it needs no warning.
         False,
         msg("placement.cancelled_by", "cancelled by {actor}", actor=op.actor)
         + (concat(": ", op.reason) if op.reason else "")

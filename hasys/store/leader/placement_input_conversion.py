@@ -280,7 +280,7 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
         at=spec.at.seconds,
         until=spec.until.seconds,
         cancels=spec.cancels,
-        is_internal=spec.internal and spec.type == pb.OperationSpec.Run,
+        is_internal=spec.internal and spec.type in (pb.OperationSpec.Run, pb.OperationSpec.Cancel),
     )
 
 

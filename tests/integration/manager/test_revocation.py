@@ -38,7 +38,7 @@ async def schedule(client: Client) -> str:
 
 def cancellations(cluster: Cluster) -> list[tuple[str, str]]:
     specs = (obj.operation.spec for obj in cluster.machine.list("Operation"))
-    return [(spec.cancels, spec.reason) for spec in specs if spec.cancels]
+    return [(spec.cancels, spec.reason) for spec in specs if spec.cancels and spec.internal]
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group, Operation, O
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
 from hasys.store.leader.decision_writer import build_event
+from hasys.store.leader.placement_input_conversion import operation_of
 from hasys.v1 import objects_pb2 as pb
 from tests.support.placement.builders import make_node
 from tests.support.placement.decisions import decide
@@ -43,6 +44,13 @@ def _events(*operations: Operation) -> dict[str, pb.Event]:
 )
 def test_failure_that_only_answers_the_caller_is_no_warning(operations: list[Operation], severity: str) -> None:
     assert _events(*operations)["OperationFailed"].type == severity
+
+
+def test_move_that_a_web_manager_cancels_is_a_visible_warning() -> None:
+    spec = pb.OperationSpec(type="Cancel", group="web", cancels="move", internal=True)
+    cancel = operation_of(pb.Operation(metadata={"name": "stop"}, spec=spec), NOW)
+    event = _events(replace(MOVE, at=WALL_TIME + 60), cancel)["OperationFailed"]
+    assert (event.type, event.internal) == ("Warning", False)
 
 
 def test_pause_records_its_reason_and_its_end() -> None:
