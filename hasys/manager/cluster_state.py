@@ -128,6 +128,14 @@ class ClusterState:
         """Return the named group, or None if it does not exist."""
         return self._groups[name][1] if name in self._groups else None
 
+    def is_volume_syncing(self, group: str) -> bool:
+        """Return whether DRBD is resynchronizing a volume of the group."""
+        resources = self._groups[group][1].view.resources if group in self._groups else ()
+        stored = (self._objects.get(Ref(resource.kind, group, resource.name)) for resource in resources)
+        uids = {metadata(obj).uid for obj in stored if obj is not None}
+        volumes = (volume for node in self.nodes() for uid, volume in node.figures.volumes.items() if uid in uids)
+        return any(peer.state in ("SyncSource", "SyncTarget") for volume in volumes for peer in volume.peers)
+
     # ------------------------------------------------------------ acknowledgements
     def restore_acknowledgements(self, stored: Mapping[str, GroupAcknowledgement]) -> None:
         """Add the acknowledgements that the previous run of the manager stored. Newer ones take precedence."""

@@ -32,7 +32,7 @@ from hasys.v1 import objects_pb2 as objects
 RESYNC_SECONDS = 1800.0
 """The limit for any copy but the first. A group that was redundant before must not stay unprotected in silence."""
 ALL_CLEAR_WAIT_SECONDS = 600.0
-"""The return of a node waits at most this long for its groups to become redundant."""
+"""An all-clear waits at most this long for what is about to return. An expected resync adds ``RESYNC_SECONDS``."""
 
 _NODE_FAULTS = ("NodeLost", "NodeNotReady", "InterfaceLost")
 _PATH_FAULTS = ("NetworkLost", "PacketsLost")
@@ -83,7 +83,7 @@ class ClusterIncidents:
     def _follow_copy(self, item: IncidentAggregator) -> None:
         if not (item.work or item.deferred):
             return
-        if self._replica_states(item) & _COPYING_STATES:
+        if self._replica_states(item) & _COPYING_STATES or self._cluster.state.is_volume_syncing(item.incident.group):
             limit = LIMIT_SECONDS[Work.COPY] if Work.CREATION in item.work else RESYNC_SECONDS
             item.work.setdefault(Work.COPY, self._now + limit)
         elif Work.COPY in item.work:
@@ -209,18 +209,20 @@ class ClusterIncidents:
         cleared = {problem_reason(key) for key in item.cleared()}
         if not cleared or item.warnings() or item.has_observation():
             return False
-        if not 0 <= self._now - item.first < ALL_CLEAR_WAIT_SECONDS:
+        awaited = [
+            other
+            for other in self._aggregators
+            if other.deferred.keys() & other.alerted.keys() and not self._faulty_nodes_of(other)
+        ]
+        is_about_node = cleared <= {*_NODE_FAULTS, *_PATH_FAULTS, *REDUNDANCY_PROBLEMS}
+        limit = ALL_CLEAR_WAIT_SECONDS + (RESYNC_SECONDS if is_about_node and awaited else 0.0)
+        if not 0 <= self._now - item.first < limit:
             return False
         if (view := self._view(item)).name and not (view.stopped or is_serving(view)):
             return True
         if cleared == {"PartnerDropped"} and self._replica_states(item) - _IN_SYNC_STATES - {"Following"}:
             return True  # the event does not identify its replica, and another one is still out of sync
-        awaits_redundancy = any(
-            other.deferred.keys() & other.alerted.keys() and not self._faulty_nodes_of(other)
-            for other in self._aggregators
-        )
-        is_about_node = cleared <= {*_NODE_FAULTS, *_PATH_FAULTS, *REDUNDANCY_PROBLEMS}
-        return is_about_node and (awaits_redundancy or self._is_in_outage())
+        return is_about_node and (bool(awaited) or self._is_in_outage())
 
     def link_to_node_faults(self, item: IncidentAggregator) -> set[str]:
         """Attribute a group's lost redundancy to the fault of its node, and return the contacts that know of it.

@@ -202,7 +202,8 @@ class Dispatcher:
         # The links come first, because only an earlier message can have informed a contact.
         for aggregator, informed in [(item, incidents.link_to_node_faults(item)) for item in incidents.due()]:
             incident = aggregator.incident
-            incident.late = incident.late or now - aggregator.first > LATE_SECONDS
+            if not aggregator.alerted or aggregator.warnings():  # an all-clear may have waited on purpose
+                incident.late = incident.late or now - aggregator.last > LATE_SECONDS
             recipients = self._select_recipients(incident, machines=False)
             wants_everything = (rule for rule in store.rules.values() if rule.grade == Severity.NORMAL)
             skipped = informed - select_contacts(wants_everything, incident)

@@ -116,7 +116,10 @@ class IncidentAggregator:
     def add_event(self, event: objects.Event, age: float, now: float) -> None:
         """Add an event that happened ``age`` seconds ago on the cluster's clock."""
         incident = self.incident
-        if not incident.events:
+        ends_waiting_all_clear = (
+            event.type != Severity.NORMAL and now - self.first > REPEAT_SECONDS and not self.warnings()
+        )
+        if not incident.events or ends_waiting_all_clear:
             self.first = now
         self.last = now
         incident.events.append(event)
