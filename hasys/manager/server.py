@@ -30,6 +30,7 @@ from hasys.manager.database import Database
 from hasys.manager.demo import GUEST_USER, Demo, create_guest_user
 from hasys.manager.grant_audit import GrantAudit
 from hasys.manager.history.event_store import EventStore
+from hasys.manager.history.missed_outages import MissedOutages
 from hasys.manager.history.node_metrics import NodeMetricsStore
 from hasys.manager.history.recorder import EventRecorder
 from hasys.manager.history.retention_period_setting import RetentionPolicy
@@ -103,6 +104,7 @@ class Manager:
         self._outages = OutageLog(database, self.clusters)
         self.clusters.on_follow = self._outages.restore_tracker
         self._recorder = EventRecorder(events, retention, self.clusters, time.time, self._outages)
+        self._missed_outages = MissedOutages(events, self._outages, self._recorder.complete_clusters)
         self._metrics = NodeMetricsStore(database, self.clusters, time.time)
         self._notifications = NotificationState(database, vault)
         self.dispatcher = Dispatcher(self._notifications, self.clusters)
@@ -193,6 +195,7 @@ class Manager:
         loops = {
             "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self.dispatcher.run,
             "acknowledgements": self._acknowledgements.run, "figures": self._metrics.run, "outages": self._outages.run,
+            "missed outages": self._missed_outages.run,
         }  # fmt: skip
         if self.has_current_accounts:
             loops |= {"revocations": self.revoker.run, "grants": self.grant_audit.run}

@@ -91,6 +91,8 @@ class GroupHistory:
         """Return the record that begins with this event, or None if another record shows the event's outage."""
         move = await self._load_move(start) if is_move_start(start.event) else None
         cluster, group = start.cluster, event_group(start.event)
+        if start.event.reason == GROUP_DOWN and start.event.epoch:  # an unobserved restart, whose downtime is unknown
+            return MoveRecord(start.id, cluster, _outage_timeline(start.event, ()))
         episodes = [TimeSpan(items[0].begin, items[-1].end) for items in group_contiguous_periods(periods)]
         if move is not None and (outage := outage_range(move.timeline)) is not None and outage[1] is not None:
             begin, end = (move.timeline.start_ns // 1000 + round(offset * 1e6) for offset in (outage[0], outage[1]))
@@ -218,7 +220,7 @@ class GroupHistory:
 
 def _outage_timeline(alert: pb.Event, intervals: Sequence[ServingInterval]) -> Timeline:
     """Return the timeline of an outage that no move has ended."""
-    origin = intervals[0].begin
+    origin = intervals[0].begin if intervals else alert.time.ToMicroseconds()
     marks = tuple(
         TimelineMark((item.begin - origin) / 1e6, (item.end - origin) / 1e6, "", item.cause, GROUP_DOWN)
         for item in intervals

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import pairwise
 
 from hasys.api.schema.failover_timeline import SERVING_REASONS
-from hasys.manager.outages.tracker import NOT_OBSERVED, GroupState, GroupStatePeriod
+from hasys.manager.outages.tracker import NO_MAJORITY, NOT_OBSERVED, GroupState, GroupStatePeriod
 from hasys.v1 import objects_pb2 as pb
 
 MAX_REPORT_LAG_MICROS = 10_000_000
@@ -72,10 +73,14 @@ def _end_at_restart(episode: list[GroupStatePeriod], events: Sequence[pb.Event])
     if not last.epoch:
         return episode
     reports = [event_time(item) for item in events if item.reason in SERVING_REASONS and item.epoch == last.epoch]
-    candidates = [time for time in reports if first.begin <= time <= last.end + MAX_REPORT_LAG_MICROS]
     # A report that precedes another permit describes a start that did not last, for example because of a reboot.
     permits = [event_time(item) for item in events if item.reason == "GroupPermitted" and item.epoch == last.epoch]
     permitted = max((time for time in permits if time <= last.end), default=0)
+    if permitted > first.begin:  # A new leader reports a group that still starts as degraded.
+        up_at = _end_of_start(events, last.epoch, permitted, last.end)
+        degraded = {event_time(item) for item in events if item.reason == "GroupDegraded"}
+        reports = [time for time in reports if not (time in degraded and permitted < time < up_at)]
+    candidates = [time for time in reports if first.begin <= time <= last.end + MAX_REPORT_LAG_MICROS]
     reported = next((time for time in (*(time for time in candidates if time > permitted), *candidates)), None)
     resources = [event_time(item) for item in events if item.reason == "ResourceStarted" and item.epoch == last.epoch]
     if reported is None:  # the group may have restarted before the new leader saw it stopped
@@ -89,6 +94,11 @@ def _end_at_restart(episode: list[GroupStatePeriod], events: Sequence[pb.Event])
     previous = max((time for time in reports if time < reported), default=0)
     started = max((time for time in resources if previous < time <= reported), default=reported)
     adjusted = [replace(item, end=started if item is last else min(item.end, started)) for item in episode]
+    for index, (before, item) in enumerate(pairwise(episode), 1):
+        # The first response of a booting member does not say what it runs. The restart shows that it ran nothing.
+        is_brief = item.cause == NO_MAJORITY and item.end - item.begin < MAX_REPORT_LAG_MICROS
+        if is_brief and (before.state, item.state) == (GroupState.DOWN, GroupState.UNKNOWN):
+            adjusted[index].state = GroupState.DOWN
     if reported < last.end - MAX_REPORT_LAG_MICROS:
         # The cluster started the group while the manager could not see it, so it may have worked all along.
         adjusted = [
@@ -100,6 +110,16 @@ def _end_at_restart(episode: list[GroupStatePeriod], events: Sequence[pb.Event])
         for period in (*adjusted, GroupStatePeriod(started, reported, GroupState.UP))
         if period.begin < period.end
     ]
+
+
+def _end_of_start(events: Sequence[pb.Event], epoch: int, permitted: int, until: int) -> int:
+    """Return when every resource had started or failed for the first time after a permit, or 0."""
+    results: dict[str, int] = {}
+    for item in events:
+        is_result = item.reason in ("ResourceStarted", "ResourceAdopted", "ResourceFailed") and item.epoch == epoch
+        if is_result and permitted <= event_time(item) <= until + MAX_REPORT_LAG_MICROS:
+            results.setdefault(item.regarding.name, event_time(item))
+    return max(results.values(), default=0)
 
 
 def event_time(event: pb.Event) -> int:

@@ -129,14 +129,18 @@ class EventRecorder:
         """Return whether events of this cluster are waiting for the database."""
         return cluster in self._backlog
 
-    async def update_watermarks(self) -> None:
-        """Advance the watermark of each reachable cluster whose events are all stored."""
+    def complete_clusters(self) -> list[WatchedCluster]:
+        """Return the reachable clusters whose events are all stored."""
         complete = self._synced - self._backlog.keys()
-        current = [
+        return [
             cluster
             for cluster in self._clusters
             if cluster.id in complete and not cluster.error and _has_recent_contact(cluster)
         ]
+
+    async def update_watermarks(self) -> None:
+        """Advance the watermark of each reachable cluster whose events are all stored."""
+        current = self.complete_clusters()
         await self._events.set_watermarks(
             {cluster.id: int(cluster.leader_time * 1e6) for cluster in current if cluster.leader_time is not None}
         )

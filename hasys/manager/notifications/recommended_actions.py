@@ -12,6 +12,8 @@ def advice_for(event: objects.Event) -> str:
     """Return the recommended action in English, with placeholders for names, or "" if no action is needed."""
     if event.reason in CATALOG:
         return format_advice(event.reason)
+    if event.epoch or event.HasField("duration"):  # an outage that was recorded after its end
+        return ""
     return manager_event_reasons.ADVICE.get(event.reason, "")
 
 

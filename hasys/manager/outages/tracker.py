@@ -20,8 +20,7 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.redaction import hide_node_texts
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import NODE_TEXT, msg
 from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
 
@@ -135,6 +134,8 @@ class OutageTracker:
         self._settling_since: dict[str, float] = {}
         self._last_active: dict[str, str] = {}
         """The node of each group that served in the last status with a majority. Farms are omitted."""
+        self._degraded: set[str] = set()
+        """The groups that were Degraded in the last status before their outage."""
         self._down_since: dict[str, float] = {}
         self._changes: dict[tuple[str, int], GroupStatePeriod | None] = {}
 
@@ -349,6 +350,7 @@ class OutageTracker:
             if not group.periods:
                 group.epoch, group.serving, group.stopped = view.epoch, serving, view.stopped
                 group.holder, group.has_served = view.active or group.holder, group.has_served or serving
+                (self._degraded.add if view.phase == Phase.DEGRADED else self._degraded.discard)(view.name)
         for removed in self.groups.keys() - {view.name for view in status.groups}:
             self._finish_group_outage(removed, self.groups.pop(removed))
             self._down_since.pop(removed, None)
@@ -382,11 +384,12 @@ class OutageTracker:
             if view.stopped:
                 self._mark_provisional(group, restarted=False)
             self._finish_group_outage(name, group)
-        elif not is_serving(view) or (view.epoch == group.epoch and not leased):
+        elif not is_serving(view) or (view.epoch == group.epoch and (not leased or self._is_starting(group, view))):
             self._settling_since.pop(name, None)
             group.restarting = group.restarting or view.phase not in SERVING_PHASES
-            if not is_serving(view):
-                cause = hide_node_texts(get_prose(view, "reason")) or NO_MAJORITY  # it is stored without its codes
+            if not is_serving(view) or self._is_starting(group, view):
+                # The cause is stored without its codes, so a quoted text about a node could not be hidden later.
+                cause = view.phase if NODE_TEXT in view.codes else get_prose(view, "reason") or NO_MAJORITY
                 self._enter_state(group, GroupState.DOWN, self._to_cluster_micros(self._now), cause)
         elif (
             view.epoch != group.epoch
@@ -400,6 +403,15 @@ class OutageTracker:
             last = group.periods[-1]
             last.end = max(last.begin, self._to_cluster_micros(self._settling_since.get(name, self._now)))
             self._finish_group_outage(name, group)
+
+    def _is_starting(self, group: TrackedGroup, view: api.GroupView) -> bool:
+        """Return whether the group still starts. A new leader that has not seen it stopped shows that as Degraded."""
+        return (
+            any(period.state is GroupState.DOWN for period in group.periods)
+            and view.phase == Phase.DEGRADED
+            and not (view.seats or view.name in self._degraded)
+            and any(resource.state == "Starting" for resource in view.resources)
+        )
 
     def _mark_provisional(self, group: TrackedGroup, *, restarted: bool) -> None:
         """Mark the group's downtime as provisional, so that events that arrive later can disprove it.

@@ -2529,7 +2529,7 @@ Global___Failover: _TypeAlias = Failover  # noqa: Y015
 
 @_typing.final
 class Move(_message.Message):
-    """Describes one move of a group from one node to another, or one restart."""
+    """Describes one move of a group from one node to another, one restart, or one outage that no move has ended."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -2550,7 +2550,7 @@ class Move(_message.Message):
     group: _builtins.str
     epoch: _builtins.int
     kind: _builtins.str
-    """failover | move | restart | start | adoption"""
+    """failover | move | restart | start | adoption | outage"""
     source: _builtins.str
     target: _builtins.str
     cause: _builtins.str
@@ -2562,7 +2562,9 @@ class Move(_message.Message):
     @_builtins.property
     def begin(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
-    def outage(self) -> _duration_pb2.Duration: ...
+    def outage(self) -> _duration_pb2.Duration:
+        """For the kind `outage`, it is unset if the length is unknown."""
+
     @_builtins.property
     def marks(self) -> _containers.RepeatedCompositeFieldContainer[Global___Mark]: ...
     def __init__(

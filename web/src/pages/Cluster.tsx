@@ -21,6 +21,7 @@ import { Maintenance, Status } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
 import { getClusterCondition, getGroupRows } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
+import { insertByTime, useOutageEvents } from '../state/outageEvents'
 import { usePermissions } from '../state/permissions'
 import { type Cluster, isAccessDenied, isUnreachable } from '../state/snapshot'
 import { clusterSettingsPath, groupPath, nodePath } from '../state/url'
@@ -37,6 +38,7 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
   const cluster = snapshot.clusters.get(id)
   const groups = useMemo(() => getGroupRows(snapshot).filter((row) => row.cluster.id === id), [snapshot, id])
   const { operate } = usePermissions(id)
+  const outages = useOutageEvents(id)
   if (!snapshot.time) return null
   if (!cluster) return <NotFound name={id} />
   if (isAccessDenied(cluster)) return <AccessDenied cluster={cluster} />
@@ -93,7 +95,7 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
       )}
       <RecentOperations cluster={cluster} unreachable={unreachable} />
       <Panel title={t('group.events')} flush>
-        <EventList events={mergeEvents(cluster.events)} limit={20} />
+        <EventList events={insertByTime(mergeEvents(cluster.events), outages)} limit={20} />
       </Panel>
     </div>
   )

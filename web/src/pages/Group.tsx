@@ -34,6 +34,7 @@ import { displayName } from '../state/displayName'
 import { canFailOver, getGroupCondition, needsAttention } from '../state/health'
 import { useSnapshot } from '../state/liveStore'
 import { useGroupObjects } from '../state/objects'
+import { insertByTime, useOutageEvents } from '../state/outageEvents'
 import { usePermissions } from '../state/permissions'
 import { type Cluster, isUnreachable } from '../state/snapshot'
 import { flowPath, groupSettingsPath } from '../state/url'
@@ -65,6 +66,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
   const { t } = useI18n()
   const permissions = usePermissions(cluster.id, view.name)
   const stored = useGroupObjects(cluster, view, details.version)
+  const outages = useOutageEvents(cluster.id, view.name)
   const events = mergeEvents(
     cluster.events.filter((event) => isAbout(event, view.name)),
     stored?.events,
@@ -174,7 +176,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
       {view.adoption && !isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}
       <RecentOperations cluster={cluster} group={view.name} unreachable={unreachable} />
       <Panel title={t('group.events')} aside={<HistoryLinks groupKey={`${cluster.id}/${view.name}`} />} flush>
-        <EventList events={events} />
+        <EventList events={insertByTime(events, outages)} />
       </Panel>
     </div>
   )

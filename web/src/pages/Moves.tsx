@@ -157,6 +157,8 @@ function OutageCell({ move }: { move: Move }) {
   if (FAILURE_REASONS.includes(move.ended))
     return <div className={classes.outage}>{<b data-health="failed">{t('moves.failed')}</b>}</div>
   if (!move.ended) return <div className={classes.outage}>{t('moves.inProgress')}</div>
+  if (!move.outage && move.kind === 'outage')
+    return <div className={classes.outage}>{t('moves.unknownOutage')}</div>
   if (!move.outage) return <div className={`quiet ${classes.outage}`}>{t('moves.noOutage')}</div>
   const outageMs = Number(move.outage.seconds) * 1000 + move.outage.nanos / 1e6
   const bound = view?.failoverBound

@@ -69,6 +69,7 @@ async def test_node_ends_only_the_named_problem_and_only_its_own(world: Notifica
     assert await _titles_after(world, "InstanceJoined", node="n3") == []
     assert await _titles_after(world, RESOLVED, "InstanceFailed", "n3") == []
     assert await _titles_after(world, RESOLVED, "RiskFound", "n2") == []
+    await world.start()  # the problem survives a restart of the manager
     assert await _titles_after(world, RESOLVED, "InstanceFailed", "n2") == ["[OK]"]
 
 

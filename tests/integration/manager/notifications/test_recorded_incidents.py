@@ -9,13 +9,16 @@ import pytest
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import ALL_TIME, MATCH_ALL
 from hasys.manager.history.group_history import GroupHistory
+from hasys.manager.history.missed_outages import MissedOutages
 from hasys.manager.history.protobuf_conversion import move_to_proto
 from hasys.manager.history.search_query_parser import parse_query
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 from tests.support.manager.notifications.event_builders import event
 from tests.support.manager.notifications.harness import mail_contact
 from tests.support.manager.notifications.replay import Replay
+from tests.support.manager.statuses import with_majority, without_majority
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
@@ -41,6 +44,8 @@ async def _finish(replay: Replay, without: str = "") -> None:
     await replay.play(without=without)
     await replay.advance(20)
     await replay.advance(400, 20)
+    for _ in range(2):  # a restarted manager must not record an outage again
+        await MissedOutages(replay.events, replay.outages, lambda: replay.clusters).record()  # type: ignore[arg-type, return-value]
 
 
 def _titles(replay: Replay, contact: str = "kim") -> list[str]:
@@ -63,6 +68,7 @@ async def test_routine_work_sends_nothing(replay: Replay, recording: str) -> Non
     await _finish(replay)
     assert replay.arrivals
     assert replay.take_subjects() == []
+    assert not any(item.HasField("duration") or item.epoch for item in await _search(replay, "reason:GroupDown"))
 
 
 @pytest.mark.parametrize("recording", ["witness-power-loss", "postgresql-power-loss"])
@@ -113,6 +119,48 @@ async def test_node_that_does_not_return_from_a_reboot_is_alerted(replay: Replay
     assert _titles(replay) == []
     await replay.advance(120, 2)
     assert _titles(replay) == [title]
+
+
+async def _begin_long_resync(replay: Replay, kind: str) -> None:
+    await replay.load("witness-power-loss")
+    await replay.play(without="RedundancyBack")
+    await replay.publish(event("RedundancyBack", replay.now, "web"))
+    cluster = replay.clusters[0]
+    shop = next(view for view in cluster.status.groups if view.name == "shop")
+    resource = shop.resources.add(kind=kind, name="disk")
+    if kind == "ReplicatedVolume":
+        volume = objects.Object(replicated_volume={"metadata": {"name": "disk", "group": "shop", "uid": "u1"}})
+        cluster.state.apply_object_changes([api.Change(object=volume)])
+        cluster.status.nodes[0].figures.volumes["u1"].peers.add(state="SyncSource")
+    else:
+        resource.copies.add(state="Copying")
+    await replay.advance(1200, 20)
+
+
+@pytest.mark.parametrize("kind", ["ReplicatedDirectory", "ReplicatedVolume"])
+async def test_long_resync_gives_one_all_clear(replay: Replay, kind: str) -> None:
+    await _begin_long_resync(replay, kind)
+    await replay.publish(event("RedundancyBack", replay.now, "shop"))
+    await _finish(replay)
+    assert _titles(replay) == ["[Warning]", "[OK]"]
+    assert not any(incident.late for incident in replay.sent[-1][1].incidents)
+
+
+async def test_resync_that_does_not_end_is_alerted_without_an_all_clear(replay: Replay) -> None:
+    await _begin_long_resync(replay, "ReplicatedDirectory")
+    await replay.advance(560, 20)
+    await replay.advance(100)
+    await replay.advance(1200, 20)
+    assert _titles(replay) == ["[Warning]", "[Warning]"]
+
+
+async def test_node_that_is_lost_again_during_a_resync_is_alerted_at_once(replay: Replay) -> None:
+    await _begin_long_resync(replay, "ReplicatedDirectory")
+    (lost,) = await _search(replay, "reason:NodeLost")
+    await replay.publish(event("NodeLost", replay.now, node=lost.node))
+    await replay.advance(6)
+    assert _titles(replay) == ["[Warning]", "[Warning]"]
+    assert not any(incident.late for incident in replay.sent[-1][1].incidents)
 
 
 async def test_fault_during_a_drain_is_alerted(replay: Replay) -> None:
@@ -184,7 +232,7 @@ async def test_slow_takeover_of_a_pair_is_reported_as_a_failover(replay: Replay)
 @pytest.mark.parametrize(
     ("recording", "kinds", "seconds"),
     [
-        ("pair-blackout", ["outage", "outage"], [25, 25]),
+        ("pair-blackout", ["outage", "outage"], [39, 26]),
         ("pair-power-loss", ["adoption"], [26]),
         ("pair-reboot", ["move", "move"], [3, 0]),
     ],
@@ -216,3 +264,42 @@ async def test_outage_is_in_the_events_and_in_the_moves(replay: Replay) -> None:
         ("adoption", pytest.approx(30, abs=2)),
         ("restart", pytest.approx(56, abs=2)),
     ]
+
+
+@pytest.mark.parametrize("back_at", [26, 30, 35, 42])
+async def test_blackout_that_also_stopped_the_manager_is_in_the_history(replay: Replay, back_at: int) -> None:
+    await replay.load("pair-blackout")
+    await replay.play(1)
+    await replay.miss(back_at)
+    await _finish(replay)
+    assert sorted(item.regarding.name for item in await _search(replay, "reason:GroupDown")) == ["shop", "web"]
+    assert [(move.kind, move.HasField("outage")) for move in await _moves(replay)] == [("outage", False)] * 2
+
+
+async def test_failover_while_the_manager_is_down_has_only_its_own_rows(replay: Replay) -> None:
+    await replay.load("witness-power-loss")
+    await replay.play(1)
+    await replay.miss(25)
+    await _finish(replay)
+    assert {move.kind for move in await _moves(replay)} == {"failover"}
+
+
+@pytest.mark.parametrize(("is_restarted", "seconds"), [(True, [5]), (False, [])], ids=["outage", "slow election"])
+async def test_outage_that_is_too_short_for_an_alert_is_in_the_history(
+    replay: Replay, is_restarted: bool, seconds: list[int]
+) -> None:
+    await replay.start()
+    cluster = replay.clusters[0]
+    for status in (with_majority(), without_majority("n2")):
+        cluster.status = status
+        await replay.advance(5)
+    cluster.status = with_majority(term=2)
+    await replay.advance(1)
+    for reason in ("GroupPermitted", "ResourceStarted") if is_restarted else ():
+        started = event(reason, replay.now)
+        started.epoch = 1
+        started.metadata.created.CopyFrom(started.time)
+        await replay.events.add(cluster.id, [started])
+    await _finish(replay)
+    assert [item.duration.seconds for item in await _search(replay, "reason:GroupDown")] == seconds
+    assert [move.outage.seconds for move in await _moves(replay)] == seconds

@@ -63,6 +63,16 @@ class Replay(NotificationHarness):
             await self.dispatcher.run_once()
             await self.dispatcher.wait_idle()
 
+    async def miss(self, until: float) -> None:
+        """Stop the manager up to a second of the recording. It receives the events of that time when it is back."""
+        await self.outages.save()
+        self.now = self.monotonic = self.began + until
+        self._records = deque(item for item in self._records if "events" in item or item["at"] > self.now)
+        history = self.dispatcher.history
+        await self.start()
+        self.dispatcher.history = history
+        self.outages.restore_tracker(self.clusters[0])  # type: ignore[arg-type]
+
     def _observe(self, status: api.StatusResponse, now: float) -> None:
         cluster = self.clusters[0]
         if cluster.outages.is_status_outdated(status, now):

@@ -1,0 +1,41 @@
+// The events that the manager records about outages. A cluster without quorum records none itself.
+import { timestampMs } from '@bufbuild/protobuf/wkt'
+import { useQuery } from '@tanstack/react-query'
+import { rpc } from '../api/client'
+import { Past } from '../generated/hasys/manager/v1/manager_pb'
+import type { Event } from '../generated/hasys/v1/objects_pb'
+
+const REASONS = [
+  'MajorityLost',
+  'MajorityRestored',
+  'ClusterSilent',
+  'ClusterHeard',
+  'GroupDown',
+  'GroupUnknown',
+  'GroupWithoutMajority',
+  'GroupRecovered',
+]
+const LIMIT = 20
+const REFRESH_MS = 5000
+
+/** Return the latest outage events of a cluster, or of one of its groups, newest first. */
+export function useOutageEvents(cluster: string, group = ''): readonly Event[] {
+  const subject = group ? `group:${cluster}/${group}` : `cluster:${cluster}`
+  const text = [subject, ...REASONS.map((reason) => `reason:${reason}`)].join(' ')
+  const { data } = useQuery({
+    queryKey: ['outageEvents', subject],
+    queryFn: () => rpc(Past.method.events, { text, limit: LIMIT }),
+    refetchInterval: REFRESH_MS,
+  })
+  return data?.events.flatMap(({ event }) => event ?? []) ?? []
+}
+
+/** Insert events into a list by their time. Both lists are newest first, and each keeps its own order. */
+export function insertByTime(events: readonly Event[], others: readonly Event[]): Event[] {
+  const getTime = (event: Event) => (event.time ? timestampMs(event.time) : 0)
+  const result = [...events]
+  for (const other of others) {
+    result.splice(result.findLastIndex((event) => getTime(event) >= getTime(other)) + 1, 0, other)
+  }
+  return result
+}
