@@ -12,6 +12,7 @@ from tests.planted_bugs import BUGS
 from tools.checks.results import STEP_VARIABLE, Result, StepLog
 from tools.checks.steps import unfinished_release_steps
 
+BUILD = "packages --reuse deb rpm python"
 ENVIRONMENT = {"PATH": os.environ["PATH"], "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
 
@@ -50,7 +51,7 @@ def test_new_commit_voids_the_results_and_begins_with_the_last_failure(project):
     (project / "out/deep").write_text("exit 1")
     assert check(project, "release", "test", "deep") == (1, ["test", "deep"])
     commit(project, "second")
-    assert check(project, "release", "test", "deep") == (1, ["deep", "test"])
+    assert check(project, "release", "test", "deep", "packages") == (1, [BUILD, "deep", "test"])
 
 
 def test_steps_run_concurrently_unless_they_share_packages_or_fill_the_machine(project):
@@ -78,7 +79,7 @@ def test_time_limit_fails_only_the_release_check(project):
 def test_neither_a_dry_run_nor_a_run_on_edited_files_counts(project):
     assert check(project, "release", "test", MAKEFLAGS="n") == (0, [])
     (project / "out/test").write_text("echo edit >source")
-    assert check(project, "release") == (1, ["test"])
+    assert check(project, "release") == (1, [BUILD, "test"])
     assert check(project, "release") == (1, [])
     (project / "source").write_text("first")
     assert "test" in unfinished_release_steps(project)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO
 
 from tools.checks.results import STEP_VARIABLE, Result, StepLog, committed_tree, latest_outcome, step_log
-from tools.checks.steps import RUN_ALONE, SIZES, USE_PACKAGES
+from tools.checks.steps import BUILD, RUN_ALONE, SIZES, USE_PACKAGES
 
 _INHERITED_SETTINGS = ("MAKE", "MFLAGS", "PYTEST_", "HASYS_", "ARGS", "MARKS", "MINUTES", "SEED", "SUITES", "STEPS")
 """The prefixes of the variables that could change which tests a step runs."""
@@ -47,7 +47,7 @@ class Runner:
         def rank(name: str) -> float:
             latest = latest_outcome(self.root, f"{self.kind}.{name}")
             if self.kind == "release":
-                return latest is None or latest.passed
+                return -1 if name == BUILD else latest is None or latest.passed
             return latest.time if latest else 0
 
         return sorted((name for name in names if not self.log(name).has_passed()), key=rank)

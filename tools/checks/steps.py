@@ -10,7 +10,10 @@ from pathlib import Path
 
 from tools.checks.results import committed_tree, step_log
 
+BUILD = "packages"
+"""The step that always comes first. It replaces the web manager's page, so it must not run beside a test."""
 RELEASE = {
+    BUILD: "packages ARGS='--reuse deb rpm python'",
     "test": "test",
     "planted-bugs": "planted-bugs",
     "upgrade-0.3.0": "upgrade HASYS_OLD=5144097a",
@@ -31,10 +34,10 @@ RELEASE = {
     "powercuts": "powercuts ARGS='--times 5 --seed {seed}'",
 }  # fmt: skip
 
-RUN_ALONE = frozenset({"test", "deep", "vm-test", "newest-python"})
+RUN_ALONE = frozenset({BUILD, "test", "deep", "vm-test", "newest-python"})
 """The steps of the release check that fill two cores. The others have one cluster each, and mostly wait for it."""
 USE_PACKAGES = frozenset({"package-test", "install-test", "manual", "wine", "sdk"})
-"""The steps that run one after another, because they build and install the same files in dist/."""
+"""The steps that run one after another, because they share the files in dist/."""
 
 ROTATION = {
     **{
