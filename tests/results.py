@@ -71,6 +71,9 @@ class Recorder:
             run.finished.add(report.nodeid)
         if not self._is_worker and (report.failed or run.finished == run.ids):
             self._log.append(Result(not run.has_failed, run.seconds, file, self._selection(file)))
+            if report.failed:  # pytest explains failures only at its end, which can be an hour away.
+                with self._log.path.with_suffix(".failures").open("a", encoding="utf-8", errors="replace") as failures:
+                    failures.write(f"==== {report.nodeid}\n{report.longreprtext}\n")
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         if self._omitted:

@@ -109,6 +109,7 @@ def test_only_the_files_whose_selected_tests_all_passed_are_omitted(tmp_path, op
         (tmp_path / f"test_{file}.py").write_text("import os\n" + "".join(tests))
     assert run("-k", "a1") == (0, ["a1"])
     assert run(failing="b1") == (1, ["a1", "a2", "b2"])
+    assert "assert 'b1' != 'b1'" in (tmp_path / "log.failures").read_text()
     assert run() == (0, ["b1", "b2"])
     assert run() == (0, [])
     assert run("-k", "nothing") == (pytest.ExitCode.NO_TESTS_COLLECTED, [])
