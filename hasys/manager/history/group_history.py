@@ -114,8 +114,17 @@ class GroupHistory:
         downtime = sum(item.duration for item in intervals)
         if move is not None:
             return replace(move, downtime=downtime)
+        if await self._has_move_across(cluster, group, episode.begin):
+            return None
         is_ongoing = episode == episodes[-1] and self._outages is not None and self._outages.is_down(cluster, group)
         return MoveRecord(start.id, cluster, _outage_timeline(start.event, intervals), downtime, is_ongoing)
+
+    async def _has_move_across(self, cluster: str, group: str, time: int) -> bool:
+        """Return whether a move was in progress at this time and then succeeded, so that it shows the downtime."""
+        for event in filter(is_move_start, (await self.last_transitions_before(cluster, group, time))[-1:]):
+            move = await self._load_move(StoredEvent(event.time.ToMicroseconds(), cluster, event, None))
+            return (outage := outage_range(move.timeline)) is not None and outage[1] is not None
+        return False
 
     async def _find_outage_owner(self, cluster: str, group: str, span: TimeSpan, ended: int) -> int | None:
         """Return the ID of the event whose record shows an outage: the move that ended it, or else its first alert."""
@@ -133,10 +142,10 @@ class GroupHistory:
         cluster, group = start.cluster, event_group(start.event)
         since = start.id - round(LEAD_SECONDS * 1e6)
         nearby = await self._events.lifecycle_events(cluster, TimeSpan(since), group, _MAX_EVENTS)
-        events = [*await self._last_transitions_before(cluster, group, since), *(stored.event for stored in nearby)]
+        events = [*await self.last_transitions_before(cluster, group, since), *(stored.event for stored in nearby)]
         return MoveRecord(start.id, cluster, build_timeline(start.event, _trim_later_moves(start.event, events)))
 
-    async def _last_transitions_before(self, cluster: str, group: str, before: int) -> list[pb.Event]:
+    async def last_transitions_before(self, cluster: str, group: str, before: int) -> list[pb.Event]:
         """Return the last events before the given time that show whether the group served. The list may be empty.
 
         If two sites have recently run the group, the result has the last events of each.
@@ -176,7 +185,7 @@ class GroupHistory:
         gaps = await self._events.gaps(cluster, TimeSpan(0, span.end))
         records = {}
         for group in sorted(group for group in by_group if group and include(group) and not is_instance(group)):
-            events = [*await self._last_transitions_before(cluster, group, span.begin), *by_group[group]]
+            events = [*await self.last_transitions_before(cluster, group, span.begin), *by_group[group]]
             records[group] = await asyncio.to_thread(
                 compute_availability,
                 events,
@@ -195,7 +204,7 @@ class GroupHistory:
         observed = await self._observed_periods(cluster, span)
         lifecycle = await self._events.lifecycle_events(cluster, _extend_span_to_outage_events(span, observed), group)
         events = [
-            *await self._last_transitions_before(cluster, group, span.begin),
+            *await self.last_transitions_before(cluster, group, span.begin),
             *(stored.event for stored in lifecycle),
         ]
         gaps = await self._events.gaps(cluster, TimeSpan(0, span.end))

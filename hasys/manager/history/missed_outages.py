@@ -44,6 +44,7 @@ class MissedOutages:
     ) -> None:
         self._events = events
         self._outages = outages
+        self._history = GroupHistory(events, outages)
         self._list_clusters = list_clusters
         self._checked_until: dict[str, int] = {}
 
@@ -79,7 +80,8 @@ class MissedOutages:
         alerts = SearchQuery((group_terms(cluster, group), reason_terms((GROUP_DOWN, GROUP_UNKNOWN))))
         if await self._events.find(alerts, TimeSpan(span.begin, widened.end), 1):
             return []
-        events = [stored.event for stored in await self._events.lifecycle_events(cluster, widened, group)]
+        events = await self._history.last_transitions_before(cluster, group, widened.begin)
+        events += [stored.event for stored in await self._events.lifecycle_events(cluster, widened, group)]
         if any(period.cause == NOT_OBSERVED for period in episode):
             restarts = [permit for permit in _find_restarts(events) if event_time(permit) >= span.begin]
             if restarts or episode[0].cause == NOT_OBSERVED:
@@ -87,7 +89,7 @@ class MissedOutages:
         down = [period for period in correct_periods_from_events(episode, events) if period.state is GroupState.DOWN]
         if not down or any(is_move_start(event) and event.reason != "OathAdopted" for event in events):
             return []  # it is disproved, or the cluster has recorded it
-        intervals = await GroupHistory(self._events, self._outages).interruptions(cluster, group, span, None, 0)
+        intervals = await self._history.interruptions(cluster, group, span, None, 0)
         # A group that was stopped or had failed earlier is down for another cause.
         downtime = sum(interval.duration for interval in intervals if interval.cause == down[0].cause)
         return [_short_outage_event(group, down[0], downtime)] if downtime else []

@@ -57,6 +57,14 @@ async def _search(replay: Replay, text: str) -> list[objects.Event]:
     return [stored.event for stored in found]
 
 
+async def _store(replay: Replay, epoch: int, *reasons: str) -> None:
+    for reason in reasons:
+        item = event(reason, replay.now)
+        item.epoch = epoch
+        item.metadata.created.CopyFrom(item.time)
+        await replay.events.add(replay.clusters[0].id, [item])
+
+
 async def _moves(replay: Replay) -> list[pb.Move]:
     records = await GroupHistory(replay.events, replay.outages).moves(MATCH_ALL, ALL_TIME, 10)
     return sorted(map(move_to_proto, records), key=lambda move: move.group)
@@ -295,11 +303,23 @@ async def test_outage_that_is_too_short_for_an_alert_is_in_the_history(
         await replay.advance(5)
     cluster.status = with_majority(term=2)
     await replay.advance(1)
-    for reason in ("GroupPermitted", "ResourceStarted") if is_restarted else ():
-        started = event(reason, replay.now)
-        started.epoch = 1
-        started.metadata.created.CopyFrom(started.time)
-        await replay.events.add(cluster.id, [started])
+    if is_restarted:
+        await _store(replay, 1, "GroupPermitted", "ResourceStarted")
     await _finish(replay)
     assert [item.duration.seconds for item in await _search(replay, "reason:GroupDown")] == seconds
     assert [move.outage.seconds for move in await _moves(replay)] == seconds
+
+
+@pytest.mark.parametrize("is_observed", [True, False], ids=["blackout", "restart of the manager"])
+async def test_move_that_spans_a_gap_has_one_row(replay: Replay, is_observed: bool) -> None:
+    await replay.start()
+    cluster = replay.clusters[0]
+    cluster.status = with_majority(epoch=2, phase="FailingOver")
+    await _store(replay, 2, "FailoverStarted")
+    await replay.advance(20)
+    cluster.error = "no server responds"
+    await replay.advance(20, 1 if is_observed else 20)
+    await _store(replay, 2, "GroupPermitted", "ResourceStarted", "GroupRunning")
+    cluster.error, cluster.status = "", with_majority(term=2, epoch=2)
+    await _finish(replay)
+    assert [(move.kind, move.outage.seconds) for move in await _moves(replay)] == [("failover", 40)]

@@ -37,12 +37,15 @@ class Replay(NotificationHarness):
         """When the first event of each reason arrived."""
         self._records: deque[dict[str, Any]] = deque()
 
+    async def start(self) -> None:
+        await super().start()
+        self.dispatcher.history = EventRecorder(self.events, RetentionPolicy(self.database), (), lambda: self.now)
+
     async def load(self, name: str) -> None:
         text = gzip.decompress((RECORDINGS / f"{name}.jsonl.gz").read_bytes())
         self._records.extend(map(json.loads, text.splitlines()))
         self.now = self.monotonic = self.began = self._records[0]["at"]
         await self.start()
-        self.dispatcher.history = EventRecorder(self.events, RetentionPolicy(self.database), (), lambda: self.now)
         self.store.put_contact(mail_contact())
         self.store.put_rule(pb.Rule(id="r1", contacts=["kim"], grade="Warning"))
 
@@ -68,9 +71,7 @@ class Replay(NotificationHarness):
         await self.outages.save()
         self.now = self.monotonic = self.began + until
         self._records = deque(item for item in self._records if "events" in item or item["at"] > self.now)
-        history = self.dispatcher.history
         await self.start()
-        self.dispatcher.history = history
         self.outages.restore_tracker(self.clusters[0])  # type: ignore[arg-type]
 
     def _observe(self, status: api.StatusResponse, now: float) -> None:
