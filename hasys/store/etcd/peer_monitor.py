@@ -97,6 +97,7 @@ class PeerMonitor:
             on_peer_closed=lambda peer: None,
             on_failure=on_failure,
             on_paths_change=self._on_change,
+            get_allowed_silence=lambda: get_timing().leader_fallback,
         )
         self.transport = transport = Transport(self._config, contexts, callbacks)
         transport.set_members(self._members)

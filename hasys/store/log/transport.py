@@ -66,6 +66,8 @@ class TransportCallbacks:
     """Returns whether there is a leader that may let groups run."""
     on_other_generation: Callable[[str, pb.Hello], None] = lambda peer, hello: None
     """Called when a peer's log belongs to another cluster generation."""
+    get_allowed_silence: Callable[[], float] = lambda: 0.0
+    """Returns the seconds for which the cluster's timing lets a peer be silent. No path is dialed again earlier."""
 
 
 class Transport:
@@ -431,12 +433,13 @@ class Transport:
                 reported = unreachable
                 self._callbacks.on_paths_change()
             now = asyncio.get_running_loop().time()
+            timeout = max(PATH_TIMEOUT_SECONDS, self._callbacks.get_allowed_silence())
             for peer in self.peers.values():
                 for path in peer.paths:
                     if (
                         path.is_open
                         and path.unanswered_since
-                        and now - path.unanswered_since > PATH_TIMEOUT_SECONDS
+                        and now - path.unanswered_since > timeout
                         and path.sender is not None
                     ):
                         path.sender.abort()

@@ -340,6 +340,7 @@ class RaftEngine:
                 get_generation=lambda: core.membership.generation,
                 is_serving=core.competitors.is_serving,
                 on_other_generation=self._on_other_generation,
+                get_allowed_silence=lambda: self._timing.leader_fallback,
             ),
         )
         core.get_report = lambda: pb.Sight(reached=transport.writable_peers(), told=self._callbacks.get_report())

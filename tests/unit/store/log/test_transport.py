@@ -20,6 +20,7 @@ from hasys.store.log.transport import PeerPath as NetworkPath
 from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2
 from tests.proofs import proves
+from tests.support.asyncio_backend import *  # noqa: F403
 
 pytestmark = [pytest.mark.anyio, proves("row-3")]
 
@@ -29,7 +30,7 @@ STABLE_AGE_SECONDS = 2 * PATH_STABLE_SECONDS
 class ManualTransport:
     """The transport of n1, with connection states that the test sets directly."""
 
-    def __init__(self) -> None:
+    def __init__(self, **callbacks: Any) -> None:
         members = [Member(f"n{i}", "Voter", (f"10.77.0.{i}", f"10.78.0.{i}")) for i in (1, 2, 3)]
         nowhere = Path("/nonexistent")
         config = NodeConfig(
@@ -38,10 +39,10 @@ class ManualTransport:
             data_dir=nowhere, run_dir=nowhere,
         )  # fmt: skip
         ignore = cast(Any, lambda *_: None)
-        callbacks = TransportCallbacks(
-            on_message=ignore, on_connected=ignore, on_disconnected=ignore, on_peer_closed=ignore, on_failure=ignore
+        ignored = ("on_message", "on_connected", "on_disconnected", "on_peer_closed", "on_failure")
+        self.transport = Transport(
+            config, cast(Any, None), TransportCallbacks(**dict.fromkeys(ignored, ignore), **callbacks)
         )
-        self.transport = Transport(config, cast(Any, None), callbacks)
         self.transport.set_members(members)
         for name in ("n2", "n3"):
             for network in (0, 1):
@@ -96,6 +97,20 @@ class AcceptingSender:
     def send(self, data: bytes, *, bulk: bool) -> bool:
         return True
 
+    def abort(self) -> None:
+        raise ConnectionAbortedError
+
+
+@pytest.mark.parametrize(("allowed", "redialed_at"), [(0.43, 2.0), (14.0, 14.5)])
+async def test_silent_path_stays_open_for_as_long_as_the_timing_allows(allowed: float, redialed_at: float) -> None:
+    """A follower takes the closed connection for the exit of the leader, and starts an election at once."""
+    manual = ManualTransport(get_allowed_silence=lambda: allowed)
+    path = manual.path("n2", 0)
+    path.sender, path.unanswered_since = cast(Any, AcceptingSender()), 0.1
+    with pytest.raises(ConnectionAbortedError):
+        await asyncio.wait_for(manual.transport._monitor_paths(), 60)
+    assert asyncio.get_running_loop().time() == redialed_at
+
 
 @pytest.mark.parametrize("quiet", [True, False])
 async def test_only_message_that_expects_reply_marks_path_as_unanswered(quiet: bool) -> None:
@@ -103,6 +118,7 @@ async def test_only_message_that_expects_reply_marks_path_as_unanswered(quiet: b
     manual = ManualTransport()
     path = manual.path("n2", 0)
     path.sender = cast(Any, AcceptingSender())
+    await asyncio.sleep(1)  # The virtual clock starts at zero, which stands for no time.
     heartbeat = raft_pb2.Message(heartbeat=raft_pb2.Heartbeat(round=7, quiet=quiet))
     manual.transport.send(OutgoingMessage("n2", heartbeat, network=0))
     assert bool(path.unanswered_since) is not quiet
