@@ -11,6 +11,7 @@ import re
 import stat
 import subprocess
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from pathlib import Path
@@ -18,7 +19,7 @@ from pathlib import Path
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import DatabaseHistory
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql.atomic_file_io import copy_file, write_file
+from hasys.resources.postgresql.atomic_file_io import copy_file, read_file, write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util.files import sync_directory
 
@@ -128,6 +129,8 @@ class ReplicaMarker:
     """During a clone, the WAL directory if it lies outside the data directory. The link to it is removed meanwhile."""
     preserved: str = ""
     """A key that identifies the state of the data that is already in the quarantine."""
+    may_have_local_commits: bool = False
+    """Whether a former primary may have run in single-user mode, in which no commit waits for a standby."""
 
 
 def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
@@ -139,7 +142,8 @@ def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
     try:
         stored = json.loads(file.read_bytes())
         spaces, wal, preserved = tuple(stored.get("spaces", ())), stored.get("wal", ""), stored.get("preserved", "")
-        return ReplicaMarker(ReplicaMarkerKind(stored["note"]), int(stored["line"]), spaces, str(wal), str(preserved))
+        kind, is_local = ReplicaMarkerKind(stored["note"]), bool(stored.get("may_have_local_commits"))
+        return ReplicaMarker(kind, int(stored["line"]), spaces, str(wal), str(preserved), is_local)
     except FileNotFoundError:
         return ReplicaMarker()
     except (OSError, ValueError, KeyError, TypeError) as e:
@@ -230,6 +234,19 @@ def replace_start_lock(cluster: PostgresCluster) -> None:
     """Let a stopped primary start again, but only as a standby. Data without the start lock stays as it is."""
     if _is_start_locked(cluster):
         write_standby_signal(cluster)
+
+
+def record_single_user_run(cluster: PostgresCluster) -> None:
+    """Note in the marker if ``postgres --single``, which ignores the start lock, may have run on a stopped primary.
+
+    Such a run ends with a clean shutdown, or leaves a negative PID. hasys removes the lock after its own shutdowns.
+    """
+    if not _is_start_locked(cluster):
+        return
+    control = read_control(cluster)
+    if (control and control.is_clean_shutdown) or read_file(cluster.data / "postmaster.pid").startswith("-"):
+        with suppress(PermanentError):  # An unreadable marker must not prevent a rebuild, which keeps all data.
+            write_marker(cluster, replace(read_marker(cluster), may_have_local_commits=True))
 
 
 def _is_start_locked(cluster: PostgresCluster) -> bool:

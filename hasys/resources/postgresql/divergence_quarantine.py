@@ -182,6 +182,7 @@ def _assess_wal_divergence(
         return DivergenceVerdict(PreservationScope.NOTHING)
     synchronous = (
         not is_new
+        and not marker.may_have_local_commits
         and divergence.was_synchronous_failover(spans, record, upstream)
         and not upstream.has_asynchronous_commits
         and read_setting_query_result(cluster.config.parent, start_setting_query(cluster, "synchronous_commit"))

@@ -28,7 +28,7 @@ from hasys.resources.application.service_interface import ServiceExit, ServicePa
 from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.client_hold import hold_clients
-from hasys.resources.postgresql.control_data import read_control_fields, replace_start_lock
+from hasys.resources.postgresql.control_data import read_control_fields, record_single_user_run, replace_start_lock
 from hasys.resources.postgresql.fast_shutdown_blockers import ShutdownTracker, find_late_connections
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server_log import CollectorLog
@@ -423,6 +423,7 @@ class PostgresServer:
         await self.cluster.threads.run(self._remove_lock_files)
 
     def _remove_lock_files(self) -> None:
+        record_single_user_run(self.cluster)
         replace_start_lock(self.cluster)
         (self.cluster.data / "postmaster.pid").unlink(missing_ok=True)
         for directory in self.cluster.sockets:

@@ -20,6 +20,7 @@ from tests.integration.postgresql.kernel.environment import (
     Node,
     create_environment,
 )
+from tests.integration.postgresql.kernel.quarantine_helpers import clear_quarantine, only_entry, query_data_dir
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 
@@ -71,6 +72,35 @@ async def test_a_former_primary_that_is_started_by_hand_accepts_no_write(
         finally:
             server.terminate()
     await env.promote(primary)
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("ending", ["", "copy (select) to program 'kill -9 $PPID'\n"], ids=["exit", "crash"])
+@pytest.mark.parametrize("fails_over", [False, True])
+async def test_a_write_in_single_user_mode_is_not_lost(env: Environment, ending: str, fails_over: bool) -> None:
+    former, standby = env.primary, env.sync_standby
+    clear_quarantine(former)
+    await former.query("insert into r values (1)")
+    await former.power_off()
+    (former.data / "postmaster.pid").unlink()
+    argv = [*setpriv_prefix("postgres"), BIN_DIR / "postgres", "--single", "-D", former.cluster.config.parent]
+    # In recent minor versions of PostgreSQL, the commit would otherwise wait for a standby forever.
+    statements = f"set synchronous_commit = local\ninsert into r values (2)\n{ending}"
+    with anyio.fail_after(60):
+        await anyio.run_process(argv, input=statements.encode(), cwd="/", check=not ending)
+    await env.promote(standby if fails_over else former)
+    if fails_over:
+        await former.start_standby()
+    await env.primary.query("insert into r values (3)")
+    for node in env.nodes:
+        await env.wait_for_table(node)
+        with anyio.fail_after(60):
+            while 3 not in (rows := await node.rows()):  # noqa: ASYNC110  # The replay has no event.
+                await anyio.sleep(0.05)
+        assert rows == ([1, 3] if fails_over else [1, 2, 3])
+    if fails_over:
+        assert [cause for reason, cause in former.events if reason == "CommitsDropped"] == []
+        assert await query_data_dir(only_entry(former).location / "data", "select n from r order by n") == "1\n2"
 
 
 @pytest.mark.deep
