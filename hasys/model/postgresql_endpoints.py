@@ -24,6 +24,11 @@ def listens_on(listen_addresses: str, address: str) -> bool:
     return not {str(ip), *_WILDCARDS[ip.version]}.isdisjoint(split_list(listen_addresses))
 
 
+def has_wildcard_for(listen_addresses: str, address: str) -> bool:
+    """Return whether a server accepts connections to an address even if that is added after the server's start."""
+    return not set(_WILDCARDS[ipaddress.ip_interface(address).version]).isdisjoint(split_list(listen_addresses))
+
+
 def check_socket_directories(value: str, data_directory: str) -> str:
     """Return why hasys cannot connect through the first of ``unix_socket_directories``, or ""."""
     first = split_list(value)[0]

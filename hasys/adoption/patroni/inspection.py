@@ -22,11 +22,13 @@ from hasys.importing.patroni import translate
 from hasys.importing.result import ImportResult
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
+from hasys.model.postgresql_endpoints import has_wildcard_for, split_list
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.local_instance_discovery import (
     PostgresCluster,
     find_cluster,
     read_setting_query_result,
+    setpriv_prefix,
     start_setting_query,
 )
 
@@ -51,7 +53,8 @@ def inspect(inspection: Inspection) -> AdoptionPlan:
             find_server=None,
         )
         database = next(entry for entry in adoption.result.objects if entry["kind"] == "PostgreSQL")
-        values = _read_values(locate_server(installation.data, database["spec"]["cluster"]))
+        server = locate_server(installation.data, database["spec"]["cluster"])
+        values = _read_values(server)
     except HasysError as e:
         adoption.obstacles.append(str(e))
         return adoption
@@ -62,6 +65,7 @@ def inspect(inspection: Inspection) -> AdoptionPlan:
         if manager.interface and ipaddress.ip_interface(manager.address).network.num_addresses == 1:
             spec["interface"] = manager.interface  # Otherwise each node finds it, whatever its name is there.
         adoption.result.add_object("VirtualIP", f"{group[:56]}-ip", spec, group)
+        check_virtual_ip(inspection, adoption, server, manager.address)
     adoption.holders = {group: nodes[0]}
     adoption.obstacles += _find_unit_obstacles(inspection, installation, nodes)
     adoption.obstacles += units.find_bound_units(inspection, nodes, [installation.unit, *(m.unit for m in managers)])
@@ -74,6 +78,36 @@ def inspect(inspection: Inspection) -> AdoptionPlan:
         [manager.unit for manager in managers],
     ).to_map()
     return adoption
+
+
+def check_virtual_ip(inspection: Inspection, adoption: AdoptionPlan, server: PostgresCluster, address: str) -> None:
+    """Add an obstacle for each member that would stop serving ``address``, and a note for one that never served it."""
+    ip = ipaddress.ip_interface(address).ip
+    query = [*setpriv_prefix(server.user), str(server.bin_dir / "postgres"), "-D", str(server.config.parent)]
+    for node in adoption.nodes:
+        status, output = inspection.run_on(node, [*query, "-C", "listen_addresses"])
+        setting = output.strip().rpartition("\n")[2]  # Warnings may precede the value.
+        if status or has_wildcard_for(setting, address):  # The first step refuses a server that hasys cannot find.
+            continue
+        if not any(str(ip) in _resolve(host) for host in split_list(setting)):
+            adoption.result.record_behavior_difference(
+                msg(
+                    "adopt_patroni.address_not_served",
+                    "PostgreSQL on {node} does not listen on {address}; that stays so, and 'hasys status' warns of it",
+                    node=node,
+                    address=ip,
+                )
+            )
+        elif inspection.run_on(node, ["cat", f"/proc/sys/net/ipv{ip.version}/ip_nonlocal_bind"])[1].strip() != "1":
+            adoption.obstacles.append(
+                msg(
+                    "adopt_patroni.binds_to_address",
+                    "PostgreSQL on {node} binds to {address}, which hasys adds only after the server has started; "
+                    "change the host in postgresql.listen to * and check pg_hba.conf, or set ip_nonlocal_bind to 1",
+                    node=node,
+                    address=ip,
+                )
+            )
 
 
 def _find_unit() -> str:

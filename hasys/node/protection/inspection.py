@@ -17,6 +17,7 @@ from pathlib import Path
 
 from hasys.api.schema.string_formats import check_directory
 from hasys.directories.storage.standby_read_only_mount import file_system_type, is_write_protected
+from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Account, Findings, Listener, Prerequisites, ServiceProfile, SingleFile
@@ -188,7 +189,7 @@ def is_listening(listener: Listener, address: str) -> bool:
         return any(
             (protocol, port) == ("udp", listener.port)
             and (host == address or Listener(protocol, port, host).is_wildcard)
-            for protocol, host, port, _ in processes.read_listening_sockets()
+            for protocol, host, port, _ in read_listening_sockets()
         )
     with suppress(OSError), socket.create_connection((address, listener.port), CONNECT_TIMEOUT_SECONDS):
         return True

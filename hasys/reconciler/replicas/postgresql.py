@@ -20,8 +20,10 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.lease.wire import parse_secret
 from hasys.model import cluster_level
+from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import Begin, Change, DatabaseHistory, Lead, Pair, Replace, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
@@ -126,6 +128,17 @@ def derive_replication_password(secret: Path, group: str, name: str) -> str:
             )
         ) from None
     return hmac.digest(key, f"hasys copies 1\0{group}/{name}".encode(), "sha256").hex()
+
+
+def find_database_addresses(resources: Mapping[str, object], database: str, node: str) -> list[str]:
+    """Return the virtual IPs among a group's resources that lead to the database, and not to another service."""
+    specs = [resource.spec for resource in resources.values() if isinstance(resource, pb.VirtualIP)]
+    is_alone = len(resources) == len(specs) + 1
+    return sorted(
+        strip_prefix_length(spec.address)
+        for spec in specs
+        if applies_to_node(spec, node) and (is_alone or list(spec.after) == [database])
+    )
 
 
 @dataclass(slots=True)
@@ -411,6 +424,7 @@ class ManagedReplica(ReplicaRecordClient):
         replica.get_peers = self.peers
         replica.is_cluster_upgraded = lambda: context.cache.level >= cluster_level.POSTGRESQL_COPIES
         replica.get_pooler_networks = self._find_pooler_networks
+        replica.get_virtual_ips = lambda: find_database_addresses(context.cache.resources(group), name, context.node)
         replica.details.on_change = lambda: self._report_status(self.status)
         replica.backups.attach(context.node, self._get_reports, self._get_own_address)
         return replica

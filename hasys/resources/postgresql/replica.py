@@ -99,6 +99,8 @@ class PostgresReplica:
         )
         self.get_pooler_networks: Callable[[], Sequence[str]] = tuple
         """Returns the addresses from which poolers connect. They are admitted like the networks of clients."""
+        self.get_virtual_ips: Callable[[], Sequence[str]] = tuple
+        """See :attr:`ReplicaContext.get_virtual_ips`."""
         self.is_cluster_upgraded: Callable[[], bool] = lambda: True
         """Returns whether no node can return to a version that expects ``standby.signal`` in a primary."""
         settings = ManagedConfig(
@@ -122,6 +124,7 @@ class PostgresReplica:
         self._context = ReplicaContext(
             cluster, node, password, server, settings, write_probe, quarantine_writer, on_change, record_event, get_spec
         )
+        self._context.get_virtual_ips = lambda: self.get_virtual_ips()  # It is set later.
         self.restorer, self.drill_restorer = Restorer(self._context), DrillRestorer(self._context)
 
     @property

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -36,6 +36,8 @@ class ReplicaContext:
     """Record an event, given its reason and a one-line cause."""
     get_spec: Callable[[], pb.PostgreSQLSpec] = pb.PostgreSQLSpec
     """Return the latest spec that this node knows."""
+    get_virtual_ips: Callable[[], Sequence[str]] = tuple
+    """Return the virtual IPs at which clients expect this server while it is the primary."""
     status: ReplicaStatus = field(default_factory=ReplicaStatus)
     details: ReplicaDetails = field(default_factory=ReplicaDetails)
     staged_slots: StagedSlots = field(default_factory=StagedSlots)

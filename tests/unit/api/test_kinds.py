@@ -35,8 +35,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/farm_lookup_for_address_drivers.py", "api/schema/monitor_validation.py",
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
         "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py", "api/schema/kinds/netbios_name.py",
-        # A pooler listens on the addresses of its group.
-        "reconciler/pooler_environment.py", "workflows/postgresql_pooler.py",
+        # A pooler and a database listen on the addresses of their group.
+        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "workflows/postgresql_pooler.py",
         # The nodes of a protected web manager redirect to its address.
         "workflows/manager_protection.py",
         # 'hasys init' offers a first address.

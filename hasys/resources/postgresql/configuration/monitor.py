@@ -10,7 +10,9 @@ from subprocess import SubprocessError
 import anyio
 
 from hasys.api.schema.prose_fields import set_prose
+from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
+from hasys.model.postgresql_endpoints import has_wildcard_for, listens_on
 from hasys.model.unsafe_postgresql_settings import ROLE_SETTINGS_QUERY, find_warnings
 from hasys.resources.postgresql import debian_units
 from hasys.resources.postgresql.configuration import validation
@@ -91,6 +93,16 @@ async def report_configuration(context: ReplicaContext, session: Session) -> Non
     is_primary = context.status.state is ReplicaState.PRIMARY
     roles = [row[0] for row in await session.query(ROLE_SETTINGS_QUERY)] if is_primary else []
     warnings = list(find_warnings(snapshot.values, roles))
+    if addresses := await _find_unserved_addresses(context, session):
+        warnings.append(
+            msg(
+                "postgresql_config.address_not_served",
+                "PostgreSQL refuses connections to the virtual IP {addresses}; check pg_hba.conf, set "
+                "listen_addresses to '*' on every node, and run 'hasys postgresql restart {group}'",
+                addresses=", ".join(addresses),
+                group=context.quarantine_writer.group,
+            )
+        )
     if is_primary and not sharing.is_enabled and last_values(snapshot.file_set.auto_lines):
         warnings.append(
             msg(
@@ -111,6 +123,17 @@ async def report_configuration(context: ReplicaContext, session: Session) -> Non
             )
         )
     context.details.set(_PART, _to_details(context, config, warnings))
+
+
+async def _find_unserved_addresses(context: ReplicaContext, session: Session) -> list[str]:
+    """Return the virtual IPs on which the server does not listen. A standby keeps its sockets when it is promoted."""
+    setting, port = (await session.query("select current_setting('listen_addresses'), current_setting('port')::int"))[0]
+    if not (addresses := [address for address in context.get_virtual_ips() if not has_wildcard_for(setting, address)]):
+        return []
+    # The setting can contain host names, and addresses to which the server could not bind.
+    sockets = await context.cluster.threads.run(lambda: list(read_listening_sockets()))
+    bound = ",".join(host for protocol, host, number, _ in sockets if (protocol, number) == ("tcp", port))
+    return [address for address in addresses if not listens_on(bound, address)]
 
 
 def _to_details(context: ReplicaContext, config: pb.PostgreSQLConfig, warnings: Sequence[str]) -> pb.PostgreSQLReplica:
