@@ -2964,6 +2964,7 @@ class PostgreSQLBackupStatus(_message.Message):
     SOURCE_FIELD_NUMBER: _builtins.int
     HAS_READ_REPOSITORY_FIELD_NUMBER: _builtins.int
     HIGHEST_TIMELINE_FIELD_NUMBER: _builtins.int
+    REPOSITORY_UNUSABLE_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     location: _builtins.str
     """A key for the stanza and the repository to which this report refers."""
@@ -2981,6 +2982,8 @@ class PostgreSQLBackupStatus(_message.Message):
     """`backups` is valid. It is false for a moment after a promotion."""
     highest_timeline: _builtins.int
     """The highest timeline in the archive. A promotion chooses a higher one."""
+    repository_unusable: _builtins.bool
+    """This node has recorded BackupRepositoryUnusable, and not yet the end of that problem."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -3008,11 +3011,12 @@ class PostgreSQLBackupStatus(_message.Message):
         source: Global___PostgreSQLBackupSource | None = ...,
         has_read_repository: _builtins.bool = ...,
         highest_timeline: _builtins.int = ...,
+        repository_unusable: _builtins.bool = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["next_due", b"next_due", "source", b"source"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archived_position", b"archived_position", "backup_count", b"backup_count", "backups", b"backups", "codes", b"codes", "has_read_repository", b"has_read_repository", "highest_timeline", b"highest_timeline", "location", b"location", "next_due", b"next_due", "overdue", b"overdue", "running", b"running", "source", b"source", "system", b"system", "warning", b"warning"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archived_position", b"archived_position", "backup_count", b"backup_count", "backups", b"backups", "codes", b"codes", "has_read_repository", b"has_read_repository", "highest_timeline", b"highest_timeline", "location", b"location", "next_due", b"next_due", "overdue", b"overdue", "repository_unusable", b"repository_unusable", "running", b"running", "source", b"source", "system", b"system", "warning", b"warning"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -536,6 +536,7 @@ class ManagedReplica(ReplicaRecordClient):
             status.postgresql.CopyFrom(self._replica.details.merged())
             if self._context.cache.level < cluster_level.POSTGRESQL_COPIES and status.postgresql.HasField("backup"):
                 status.postgresql.backup.ClearField("highest_timeline")
+                status.postgresql.backup.ClearField("repository_unusable")
         previous, self._last_report = self._last_report, status
         since = previous.since if (previous.state, previous.message) == (status.state, status.message) else None
         self._context.reporter.set_replica_status(self.ref, status, since)

@@ -122,8 +122,9 @@ class ArchiveMonitor:
             delay, error = role_loop.RETRY_SECONDS, str(e)
         self.obstacle = error or ("" if is_enabled else _restart_message())
         self._refresh_at = anyio.current_time() + delay
-        if state.set_warning("repository", error) and error:
-            self._context.record_event("BackupRepositoryUnusable", error)
+        role_loop.report_repository_problem(self._context, "repository", error)
+        if not error and state.report.highest_timeline <= wal.timeline:
+            role_loop.report_repository_usable(self._context)
 
     async def _repair(self, wal: PrimaryWal, stanza: Stanza) -> bool:
         """Queue the files that the archive lacks since the latest backup, and return whether that completes it."""
@@ -162,8 +163,7 @@ class ArchiveMonitor:
             timeline=highest,
             stanza=self._tool.spec.stanza,
         )
-        if self._state.set_warning("timeline", text if highest > wal.timeline else "") and highest > wal.timeline:
-            self._context.record_event("BackupRepositoryUnusable", text)
+        role_loop.report_repository_problem(self._context, "timeline", text if highest > wal.timeline else "")
 
 
 def _report_backups(report: pb.PostgreSQLBackupStatus, backups: Sequence[Backup], usable: Sequence[Backup]) -> None:

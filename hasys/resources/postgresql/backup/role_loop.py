@@ -42,6 +42,8 @@ async def run_backup_tasks(
         spec = backup_spec(context.get_spec())
         if spec is None and context.backups.report.location and ReplicaState.PRIMARY in states:
             context.record_event("BackupsTurnedOff", msg("postgresql_backup.spec_removed", "spec.backup was removed"))
+        if spec is None:
+            report_repository_usable(context)
         context.backups.reset(spec)
         return spec
 
@@ -57,6 +59,22 @@ async def run_backup_tasks(
             await run_with_side_tasks(partial(_wait_for_change, context, spec), tasks)
     finally:
         reset_report()
+
+
+def report_repository_problem(context: ReplicaContext, topic: str, text: str) -> None:
+    """Set or clear a warning about the repository, and record an event if it is new."""
+    was_reported = context.backups.report.repository_unusable
+    context.backups.report.repository_unusable |= bool(text)
+    if (context.backups.set_warning(topic, text) or not was_reported) and text:
+        context.record_event("BackupRepositoryUnusable", text)
+
+
+def report_repository_usable(context: ReplicaContext) -> None:
+    """Record the end of a problem with the repository, which may have begun in another role or under another agent."""
+    if context.backups.report.repository_unusable:
+        context.backups.report.repository_unusable = False
+        context.record_event("ProblemResolved", "BackupRepositoryUnusable")
+        context.backups.publish()
 
 
 async def _wait_for_change(context: ReplicaContext, spec: pb.PostgreSQLBackup | None) -> None:

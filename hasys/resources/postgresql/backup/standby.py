@@ -59,9 +59,9 @@ async def _check_repository(context: ReplicaContext, store: ReplicaRecordStore, 
         try:
             await check_standby(context.cluster, spec)
         except HasysError as e:
-            if state.set_warning("repository", str(e)):
-                context.record_event("BackupRepositoryUnusable", str(e))
+            role_loop.report_repository_problem(context, "repository", str(e))
             await anyio.sleep(role_loop.RETRY_SECONDS)
         else:
             state.set_warning("repository", "")
+            role_loop.report_repository_usable(context)
             await anyio.sleep(role_loop.REFRESH_SECONDS)

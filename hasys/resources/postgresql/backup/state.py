@@ -51,7 +51,10 @@ class BackupState:
         self.get_reports, self.get_address = get_reports, get_address
         previous = get_reports().get(node, pb.CopyStatus()).postgresql.backup
         self.report = pb.PostgreSQLBackupStatus(
-            location=previous.location, system=previous.system, highest_timeline=previous.highest_timeline
+            location=previous.location,
+            system=previous.system,
+            highest_timeline=previous.highest_timeline,
+            repository_unusable=previous.repository_unusable,
         )
         self.publish()
 
@@ -60,7 +63,10 @@ class BackupState:
         location = location_of(spec) if spec is not None else ""
         kept = self.report if self.report.location == location else pb.PostgreSQLBackupStatus()
         self.report = pb.PostgreSQLBackupStatus(
-            location=location, system=kept.system, highest_timeline=kept.highest_timeline
+            location=location,
+            system=kept.system,
+            highest_timeline=kept.highest_timeline,
+            repository_unusable=self.report.repository_unusable,
         )
         self._warnings = {}
         self.publish()

@@ -56,6 +56,7 @@ async def monitor_configuration(context: ReplicaContext, get_primary: Callable[[
                     await sharing.receive(session, get_primary())
                 elif context.status.state is ReplicaState.PRIMARY or not await is_standby(session):
                     await sharing.publish(session)
+                sharing.report_end_of_refusal()
                 current = await sharing.read_files(), sharing.revision, sharing.error
                 if current != reported or anyio.current_time() >= report_at:
                     await report_configuration(context, session)

@@ -78,6 +78,7 @@ class ConfigSharing:
         """The local publication that was last checked against a primary, and that primary."""
         self._must_catch_up = False
         self._node_values_before_clone: dict[str, str] = {}
+        self._has_refused = False
         self.error = ""
         """The reason why this node's files and the shared configuration differ, if they do."""
 
@@ -89,6 +90,12 @@ class ConfigSharing:
     def revision(self) -> str:
         """The revision that this node last installed or published, or "" if it has none."""
         return self._state.publication.revision if self._state and self._state.publication else ""
+
+    def report_end_of_refusal(self) -> None:
+        """Record the all-clear of ``SettingsRefused`` once this node has no error left, whatever has ended it."""
+        if self._has_refused and not self.error:
+            self._has_refused = False
+            self._context.record_event("ProblemResolved", "SettingsRefused")
 
     async def read_files(self) -> Snapshot:
         """Return this node's files. The same object is returned for as long as they are unchanged."""
@@ -299,7 +306,7 @@ class ConfigSharing:
             )
             if error != self.error:
                 context.record_event("SettingsRefused", error)
-            self.error = error
+            self.error, self._has_refused = error, True
             return False
         if is_changed and context.server.is_running() and not context.server.is_starting:
             context.server.reload()

@@ -67,6 +67,7 @@ async def test_the_archive_is_complete_although_the_former_primary_never_returns
         assert await request_backup(second.replica.context, "diff")
         await repository.wait_until_archived()
         assert not report(second).warning
+        assert second.events.count(("ProblemResolved", "BackupRepositoryUnusable")) == 1
         assert await repository.restore_rows(f"--set={report(second).backups[0].label}") == list(range(7))
 
 

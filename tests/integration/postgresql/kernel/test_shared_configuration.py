@@ -227,6 +227,7 @@ async def test_a_standby_that_lacks_a_library_keeps_its_files_and_does_not_publi
         (second.data / "audit.so").touch()
         await wait_for_value(second, "work_mem", "6MB")
         await env.wait_until(lambda: (report(second).revision, report(second).error) == (revision, ""))
+        assert second.events.count(("ProblemResolved", "SettingsRefused")) == 1
 
 
 @pytest.mark.deep
