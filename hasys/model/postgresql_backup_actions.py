@@ -1,11 +1,12 @@
-"""The names of the requests that ``hasys postgresql backup`` sends to the agents, and a message of both."""
+"""The names of the requests that ``hasys postgresql backup`` sends to the agents, and messages of both."""
 
 from hasys.model.coded_messages import msg
 
 PREPARE = "backup-prepare"
 """Check the primary and create the stanza. The output is a JSON object.
 
-The argument is a JSON object with the stanza, the repository and the configuration file. :data:`REPLACE` may follow it.
+The argument is a JSON object with the stanza, the repository and the configuration file. :data:`REPLACE` and
+:data:`TAKE_OVER` may follow it.
 """
 CHECK = "backup-check"
 """Check that a standby finds the stanza. The argument is the same as for :data:`PREPARE`."""
@@ -13,6 +14,20 @@ RUN = "backup-run"
 """Take a backup of the type that the argument names. The output is its label."""
 REPLACE = "replace"
 """The argument that allows hasys to replace the user's own archiving."""
+TAKE_OVER = "take-over"
+"""The argument that makes a copy of a database the owner of its original's stanza."""
+
+
+def copy_message(group: str, stanza: str) -> str:
+    """Return the warning for a group whose data another tool has copied from the owner of its stanza."""
+    return msg(
+        "postgresql_backup.copy",
+        "{group} is a copy of the database that owns stanza {stanza}, so it archives nothing and its WAL accumulates; "
+        "run 'hasys postgresql backup setup {group}' with another --stanza, with --read-only, or with --take-over if "
+        "the original is gone for good or uses another repository",
+        group=group,
+        stanza=stanza,
+    )
 
 
 def read_only_message(group: str, stanza: str) -> str:

@@ -69,6 +69,8 @@ async def set_up_backups(
     is_remembered = stanza_key(spec) in database.resource.spec.read_only_stanzas
     if read_only is None and location != _location(previous):
         read_only = is_remembered or _must_only_read(spec, found, database.level)
+    elif read_only is None and found.get("is_copy") and not spec.read_only:
+        raise Refused(actions.copy_message(name, spec.stanza))
     if read_only is not None and (is_remembered or read_only != spec.read_only):
         spec.read_only = read_only
     for replica in (replica for replica in view.replicas if replica.node != primary):
@@ -95,6 +97,9 @@ async def set_up_backups(
     if is_new and spec.repository and not spec.config:
         spec.keep_full = DEFAULT_KEEP_FULL
         change(spec)  # The administrator's value takes precedence.
+    if found.get("is_copy") and read_only is False:
+        arguments.append(actions.TAKE_OVER)
+        await request_on_node(cluster, database, primary, actions.PREPARE, *arguments, timeout=CHECK_TIMEOUT_SECONDS)
     await cluster.apply([_with_backup(await find_database(cluster, name), spec)])
     return SetupResult(spec, found["needs_restart"], found["is_foreign"])
 
@@ -103,7 +108,7 @@ def _must_only_read(spec: pb.PostgreSQLBackup, found: Mapping[str, int], level: 
     """Return ``readOnly`` for a newly chosen stanza. Raise ``Refused`` if only the administrator can know."""
     if found["is_foreign"]:  # pgBackRest rejects this database's WAL until a restore, which then needs the level.
         return level >= cluster_level.POSTGRESQL_COPIES
-    if found.get("has_other_writer"):
+    if found.get("has_other_writer") or found.get("is_copy"):
         raise Refused(
             msg(
                 "postgresql_backup.other_writer",

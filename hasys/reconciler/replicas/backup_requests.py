@@ -14,7 +14,8 @@ from hasys.v1 import objects_pb2 as pb
 
 async def _prepare(replica: ManagedReplica, arguments: Sequence[str]) -> str:
     context, spec = (await replica.get_replica()).context, pb.PostgreSQLBackup(**json.loads(arguments[0]))
-    return json.dumps(await prepare_primary(context, spec, replace_archiving=actions.REPLACE in arguments[1:]))
+    replace_archiving, take_over = actions.REPLACE in arguments[1:], actions.TAKE_OVER in arguments[1:]
+    return json.dumps(await prepare_primary(context, spec, replace_archiving=replace_archiving, take_over=take_over))
 
 
 async def _check(replica: ManagedReplica, arguments: Sequence[str]) -> str:

@@ -426,6 +426,7 @@ class ManagedReplica(ReplicaRecordClient):
         replica.get_pooler_networks = self._find_pooler_networks
         replica.get_virtual_ips = lambda: find_database_addresses(context.cache.resources(group), name, context.node)
         replica.details.on_change = lambda: self._report_status(self.status)
+        replica.backups.resource_uid = self.uid
         replica.backups.attach(context.node, self._get_reports, self._get_own_address)
         return replica
 
@@ -434,7 +435,7 @@ class ManagedReplica(ReplicaRecordClient):
         return resource.status.copies if isinstance(resource, pb.PostgreSQL) else {}
 
     def _get_own_address(self) -> str:
-        return self._context.cache.nodes[self._context.node].spec.addresses[0]
+        return next(iter(self._context.cache.nodes.get(self._context.node, pb.Node()).spec.addresses), "")
 
     @property
     def open_replica(self) -> PostgresReplica | None:

@@ -29,7 +29,7 @@ from hasys.resources.postgresql.replication_decisions import was_promoted_outsid
 _SERVER_FILES = re.compile(
     rf"{SERVER_DIRECTORIES}|PG_VERSION|log|pg_log|postmaster\.(pid|opts)|(standby|recovery)\.signal"
     r"|backup_manifest|(backup_label|tablespace_map)(\.old)?|current_logfiles|postgresql\.auto\.conf"
-    r"|hasys\.(crt|key)|zz-hasys\.conf|pgsql_tmp\.hasys"
+    r"|hasys\.(crt|key|stanzas)|zz-hasys\.conf|pgsql_tmp\.hasys"
 )
 """The top-level names that PostgreSQL and hasys create in a data directory."""
 _WAL_INSTRUCTIONS = """\

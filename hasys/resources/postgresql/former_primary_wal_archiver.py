@@ -57,6 +57,7 @@ async def archive_pending_wal(context: ReplicaContext, upstream: UpstreamState) 
     command = await threads.run(_archive_command, context.cluster) if names else None
     if command is None:
         return
+    command = command or await threads.run(context.settings.prepare_archive_command)  # A reboot removes its file.
     context.set_state(
         ReplicaState.STARTING, msg("postgresql.archiving_wal", "archiving the WAL that this node wrote as the primary")
     )

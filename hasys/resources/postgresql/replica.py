@@ -108,6 +108,7 @@ class PostgresReplica:
             runtime_file,
             lambda: (*get_spec().clients, *self.get_pooler_networks()),
             required=lambda: required_by_spec(get_spec(), cluster),
+            prepare_archive_command=self._prepare_archive_command,
             node=node,
             keeps_role_out_of_backups=lambda: self.is_cluster_upgraded(),  # It is set later.
             peer_hosts=lambda: [peer.host for peer in self.get_peers()],
@@ -126,6 +127,10 @@ class PostgresReplica:
         )
         self._context.get_virtual_ips = lambda: self.get_virtual_ips()  # It is set later.
         self.restorer, self.drill_restorer = Restorer(self._context), DrillRestorer(self._context)
+
+    def _prepare_archive_command(self) -> str:
+        spec, ownership = self._context.get_spec().backup, self._context.stanza_ownership
+        return ownership.prepare_archive_command(spec, may_record=self.is_cluster_upgraded())
 
     @property
     def context(self) -> ReplicaContext:

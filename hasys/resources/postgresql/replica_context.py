@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from hasys.resources.postgresql.backup.ownership import StanzaOwnership
 from hasys.resources.postgresql.backup.state import BackupState
 from hasys.resources.postgresql.configuration.sharing import ConfigSharing
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
@@ -45,6 +46,10 @@ class ReplicaContext:
     @cached_property
     def backups(self) -> BackupState:
         return BackupState(self.details)
+
+    @cached_property
+    def stanza_ownership(self) -> StanzaOwnership:
+        return StanzaOwnership(self.cluster, self.password, self.backups)
 
     @cached_property
     def restarter(self) -> PlannedRestarter:

@@ -140,7 +140,8 @@ async def clone(context: ReplicaContext, peer: Peer, primary: UpstreamState, cau
         data_directories.check_clone_target, context.cluster, primary.tablespaces, required_bytes
     )
     wal_dir = await context.cluster.threads.run(replica_files.remove, context.cluster, owned, primary.tablespaces)
-    if context.get_spec().HasField("backup") and not context.get_spec().backup.read_only:
+    backup = context.get_spec().backup
+    if context.backups.has_used_stanza(backup) and not backup.read_only:  # Otherwise the WAL there may be another's.
         if await restore_replica(context, peer, primary, wal_dir, cause):
             await context.cluster.threads.run(restore_local_files, context.cluster)
             return ""

@@ -89,6 +89,8 @@ ROLE_FILE_NAME = "pgsql_tmp.hasys"
 """The name of :attr:`ManagedConfig.role_file`. Backup tools skip every file whose name begins with ``pgsql_tmp``."""
 _BLOCKING_SETTINGS = {"synchronous_standby_names": BLOCK_COMMITS}
 _SPEC_MARKER = "# Required by the spec of the resource:\n"
+_NO_ARCHIVING_IN_COPIES = f"{_SPEC_MARKER}# Only in effect in a restored base backup.\narchive_mode = 'off'\n"
+"""The role file overrides this. The user's own ``archive_command`` may name the stanza of the original too."""
 CONDITIONAL_SETTINGS = ("wal_level", "max_wal_senders", "listen_addresses")
 """The settings that hasys overrides only if the user's value does not allow replication or failover."""
 _INCLUDE_CONF_D = re.compile(r"\s*include_dir\b\s*=?\s*'conf\.d'")
@@ -115,6 +117,8 @@ class ManagedConfig:
     """A function that returns the hosts of the other replicas. A standby admits them for a failover in quorum mode."""
     keeps_role_out_of_backups: Callable[[], bool] = bool
     """A function that returns whether the cluster level allows :attr:`role_file` and the start lock of a primary."""
+    prepare_archive_command: Callable[[], str] = str
+    """A blocking function that returns the required ``archive_command``, or "" if the stanza is another group's."""
     _edit_lock: threading.RLock = field(default_factory=threading.RLock, repr=False, compare=False)
     """Serializes the edits of the user's files, which the role and the sharing of the configuration both make."""
     awaited_standbys: AwaitedStandbys = field(default_factory=AwaitedStandbys, compare=False)
@@ -158,6 +162,11 @@ class ManagedConfig:
     @property
     def _defaults_file(self) -> Path:
         return self.runtime_file.with_suffix(".defaults")
+
+    @property
+    def archive_file(self) -> Path:
+        """The file with ``archive_command``. It is below /run, so that no copy of the machine's disks can archive."""
+        return self.runtime_file.with_suffix(".archive")
 
     @property
     def _password_file(self) -> Path:
@@ -231,7 +240,8 @@ class ManagedConfig:
     @property
     def managed_paths(self) -> list[str]:
         """The files that hold hasys's settings, under the names by which the server knows them."""
-        return [str(self.persistent_file), str(self.role_file), str(self.runtime_file), str(self._defaults_file)]
+        files = (self.persistent_file, self.role_file, self.archive_file, self.runtime_file, self._defaults_file)
+        return [str(file) for file in files]
 
     def find_alter_system_overrides(self) -> list[str]:
         """Return the hasys settings that someone has set with ``ALTER SYSTEM``, which overrides every other file."""
@@ -252,7 +262,7 @@ class ManagedConfig:
     def read_managed_settings(self) -> tuple[str, str]:
         """Return the text of the settings that override the user's files, and that of hasys's defaults."""
         persistent = read_file(self.persistent_file) + read_file(self.role_file)
-        return persistent + self.read_runtime_file(), read_file(self._defaults_file)
+        return persistent + read_file(self.archive_file) + self.read_runtime_file(), read_file(self._defaults_file)
 
     @property
     def _auto_conf(self) -> Path:
@@ -322,9 +332,18 @@ class ManagedConfig:
         header = "# Written by hasys at each start; your own settings belong into postgresql.conf.\n"
         node = f"include_if_exists = {_quote(self.node_file)}\n" if self.node_file.exists() else ""
         blocking, base = _render_settings(_BLOCKING_SETTINGS), _without_settings(base_settings, _BLOCKING_SETTINGS)
-        required = _render_settings(self._required_values())
-        role = (required and _SPEC_MARKER + required) + f"include_if_exists = {_quote(self.runtime_file)}\n"
+        required, archiving = self._required_values(), ""
+        if "archive_command" in required:
+            required["archive_command"] = self.prepare_archive_command()
+            if self.keeps_role_out_of_backups():
+                archiving = _render_settings({"archive_command": required["archive_command"]})
+                required["archive_command"] = ""  # A server without the archive file keeps its WAL.
+        has_new_command = self._update_volatile(self.archive_file, archiving)
+        role = _SPEC_MARKER + _render_settings(required) if required else ""
+        for file in (self.archive_file, self.runtime_file) if archiving else (self.runtime_file,):
+            role += f"include_if_exists = {_quote(file)}\n"
         if self._uses_role_file:
+            base += _NO_ARCHIVING_IN_COPIES if archiving else ""
             for name in _TLS_FILES:  # A copy may lie in another directory.
                 base = base.replace(_quote(self.cluster.data / name), _quote(name))
             texts = {  # In this order, a reload between the two writes finds every setting.
@@ -336,7 +355,7 @@ class ManagedConfig:
         changed = [file for file, text in texts.items() if text != read_file(file)]
         for file in changed:
             self._write(file, texts[file])
-        return bool(changed)
+        return bool(changed) or has_new_command
 
     def refresh(self, has_certificate: bool, user_values: Mapping[str, str] = MappingProxyType({})) -> bool:
         """Update the files of a running server, and return whether it must reload them.
@@ -358,10 +377,14 @@ class ManagedConfig:
         text = _render_settings(wal_retention.default_settings(wal_retention.measure_wal_space(self.cluster.data)))
         if self._uses_role_file and self.persistent_file.exists():  # Someone may take the role file for a leftover.
             text += _render_settings(_BLOCKING_SETTINGS)
-        if text == read_file(self._defaults_file):
+        return self._update_volatile(self._defaults_file, text)
+
+    def _update_volatile(self, file: Path, text: str) -> bool:
+        """Write a file below /run, and return whether it has changed."""
+        if text == read_file(file):
             return False
         self._create_runtime_dir()
-        write_file(self._defaults_file, text, self.cluster.user, durable=False)
+        write_file(file, text, self.cluster.user, durable=False)
         return True
 
     def write_access_rules(self, hosts: Iterable[str], owner: str = "") -> bool:
@@ -435,6 +458,7 @@ class ManagedConfig:
         tls_files = [config.parent / name for name in _TLS_FILES]
         for file in (self._defaults_file, self.persistent_file, self.role_file, self.runtime_file, *tls_files):
             file.unlink(missing_ok=True)
+        self.archive_file.unlink(missing_ok=True)
         # This comes last, because a server that starts now must not load any of the settings above.
         if _START_CONF_MARKER in (text := read_file(start)):
             self._rewrite_user_file(start, "manual\n" if _WAS_MANUAL in text else "auto\n")

@@ -10,6 +10,7 @@ import pytest
 from hasys.api.schema.kinds.postgresql import KIND
 from hasys.model.cluster_level import POSTGRESQL_COPIES
 from hasys.model.errors import Refused
+from hasys.model.postgresql_backup_actions import TAKE_OVER
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import postgresql_backup
@@ -34,6 +35,8 @@ async def set_up(previous: pb.PostgreSQLBackup | None, stanza: str, found: dict[
         await postgresql_backup.set_up_backups(
             cluster, "db", lambda spec: setattr(spec, "stanza", stanza), print, read_only=flag
         )
+        took_over = TAKE_OVER in postgresql_backup.request_on_node.call_args.args
+    assert took_over == (flag is False and "is_copy" in found)
     applied = cluster.apply.call_args.args[0][0].postgresql
     KIND.complete_spec(applied, database.resource, POSTGRESQL_COPIES)
     return applied.spec.backup.read_only
@@ -47,6 +50,8 @@ async def set_up(previous: pb.PostgreSQLBackup | None, stanza: str, found: dict[
         pytest.param(None, "db", {"is_foreign": True}, None, True, id="new servers"),
         pytest.param(READER, "db", {}, None, True, id="schedule of a copy"),
         pytest.param(READER, "db", {"has_other_writer": True}, False, False, id="take-over"),
+        pytest.param(WRITER, "db", {"is_copy": True}, False, False, id="take-over by another tool's copy"),
+        pytest.param(WRITER, "db", {"is_copy": True}, True, True, id="another tool's copy only reads"),
         pytest.param(READER, "test", {"backups": 0}, None, False, id="new stanza of a copy"),
         pytest.param(WRITER, "db", {"has_other_writer": True}, None, False, id="schedule of production"),
     ],
@@ -59,6 +64,13 @@ async def test_a_group_only_reads_the_stanza_of_another_one(previous, stanza, fo
 async def test_a_copy_that_turns_backups_on_again_is_refused() -> None:
     with pytest.raises(Refused, match=pattern("postgresql_backup.other_writer")):
         await set_up(None, "db", {"has_other_writer": True}, None)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(("previous", "code"), [(None, "other_writer"), (WRITER, "copy")])
+async def test_the_copy_of_another_tool_must_choose(previous, code) -> None:
+    with pytest.raises(Refused, match=pattern(f"postgresql_backup.{code}")):
+        await set_up(previous, "db", {"is_copy": True}, None)
 
 
 def test_the_manifest_of_production_leaves_a_copy_read_only() -> None:

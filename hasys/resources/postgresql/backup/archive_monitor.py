@@ -10,7 +10,7 @@ import anyio
 
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.postgresql_backup_actions import read_only_message
+from hasys.model.postgresql_backup_actions import copy_message, read_only_message
 from hasys.resources.postgresql.backup import archive_repair, archive_slot, role_loop
 from hasys.resources.postgresql.backup.archive_repair import PrimaryWal
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
@@ -51,6 +51,8 @@ class ArchiveMonitor:
         self._verified_until: int | None = None
         """The position before which all WAL is archived or waits for the archiver, or None before the first check."""
         self._failing_since = math.inf
+        self._is_withheld = False
+        """Whether the stanza belongs to the group from which the data was copied."""
 
     async def run(self) -> None:
         """Check the archive until cancelled."""
@@ -66,6 +68,9 @@ class ArchiveMonitor:
         """
         cluster = self._context.cluster
         async with self._lock:
+            is_withheld = await cluster.threads.run(self._context.stanza_ownership.is_withheld, self._tool.spec)
+            if is_withheld != self._is_withheld:
+                self._is_withheld, self._started_at, self._refresh_at = is_withheld, anyio.current_time(), -math.inf
             with closing(Session(cluster)) as session:
                 row = (await session.query(_SERVER_QUERY))[0]
                 wal = await cluster.threads.run(
@@ -75,7 +80,7 @@ class ArchiveMonitor:
                     self._state.report.archived_position = wal.first_unarchived_position
                 self._state.set_warning("restart", "" if row["is_enabled"] else _restart_message())
                 await archive_slot.retain_wal_from(self._context, session, self._state.report.archived_position)
-            if row["is_enabled"] and row["command"] != self._tool.archive_command():
+            if row["is_enabled"] and row["command"] != ("" if is_withheld else self._tool.archive_command()):
                 if anyio.current_time() > self._started_at + ALERT_SECONDS:
                     self.obstacle, self._refresh_at = _command_not_loaded_message(), -math.inf
                     self._state.set_warning("repository", self.obstacle)
@@ -110,6 +115,9 @@ class ArchiveMonitor:
             if self._tool.spec.read_only:
                 _report_backups(state.report, (await read_stanza(self._tool)).backups, ())
                 raise Refused(read_only_message(self._context.quarantine_writer.group, self._tool.spec.stanza))
+            if self._is_withheld:
+                await self._claim_unused_stanza()
+                return
             stanza = await ensure_stanza(self._tool, system_id, state.known_systems())
             state.report.system = system_id
             self.backups = [b for b in stanza.backups if b.archive in stanza.archives and wal.has_in_history(b)]
@@ -125,6 +133,14 @@ class ArchiveMonitor:
         role_loop.report_repository_problem(self._context, "repository", error)
         if not error and state.report.highest_timeline <= wal.timeline:
             role_loop.report_repository_usable(self._context)
+
+    async def _claim_unused_stanza(self) -> None:
+        """Raise ``Refused`` unless the stanza turns out to be in another repository than that of the original."""
+        context, spec, stanza = self._context, self._tool.spec, await read_stanza(self._tool)
+        _report_backups(self._state.report, stanza.backups, ())
+        if not await context.cluster.threads.run(context.stanza_ownership.claim_if_unused, spec, stanza):
+            raise Refused(copy_message(context.quarantine_writer.group, spec.stanza))
+        await role_loop.load_settings(context)
 
     async def _repair(self, wal: PrimaryWal, stanza: Stanza) -> bool:
         """Queue the files that the archive lacks since the latest backup, and return whether that completes it."""

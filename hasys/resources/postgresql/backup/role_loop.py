@@ -55,7 +55,7 @@ async def run_backup_tasks(
             if spec is None:
                 tasks: Sequence[Task] = [partial(_release_wal, context)]
             else:
-                tasks = [partial(_load_settings, context), *create_tasks(spec)]
+                tasks = [partial(load_settings, context), *create_tasks(spec)]
             await run_with_side_tasks(partial(_wait_for_change, context, spec), tasks)
     finally:
         reset_report()
@@ -82,7 +82,7 @@ async def _wait_for_change(context: ReplicaContext, spec: pb.PostgreSQLBackup | 
         await anyio.sleep(POLL_SECONDS)
 
 
-async def _load_settings(context: ReplicaContext) -> None:
+async def load_settings(context: ReplicaContext) -> None:
     """Load the archive settings now instead of at the next periodic refresh."""
     with closing(Session(context.cluster)) as session, suppress(QueryFailed):
         await config_maintenance.refresh_config(context, session)

@@ -10,6 +10,7 @@ from hasys.model.errors import Refused
 from hasys.resources.postgresql.backup.archive_repair import read_primary_wal
 from hasys.resources.postgresql.backup.archive_settings import can_replace_archive_command
 from hasys.resources.postgresql.backup.pgbackrest import PROGRAM, QUERY_TIMEOUT_SECONDS, PgBackRest, run_as_server_user
+from hasys.resources.postgresql.backup.role_loop import load_settings
 from hasys.resources.postgresql.backup.stanza import ForeignStanza, check_stanza_exists, ensure_stanza
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.replica_context import ReplicaContext
@@ -52,7 +53,7 @@ async def check_standby(cluster: PostgresCluster, spec: pb.PostgreSQLBackup) -> 
 
 
 async def prepare_primary(
-    context: ReplicaContext, spec: pb.PostgreSQLBackup, *, replace_archiving: bool
+    context: ReplicaContext, spec: pb.PostgreSQLBackup, *, replace_archiving: bool, take_over: bool = False
 ) -> dict[str, bool | int]:
     """Create the stanza, and return what the administrator must know. Raise ``HasysError`` if archiving cannot work."""
     await check_supported(context.cluster, context.cluster.version)
@@ -81,4 +82,11 @@ async def prepare_primary(
         archives_here = PROGRAM in row["command"] and not archives_elsewhere
         if stanza.last_segment and not archives_here and not wal.continues_archive(stanza.last_segment):
             result["has_other_writer"] = True
+        ownership, threads = context.stanza_ownership, context.cluster.threads
+        if await threads.run(ownership.is_withheld, spec):
+            if take_over:
+                await threads.run(ownership.claim, spec)
+                await load_settings(context)
+            elif not await threads.run(ownership.claim_if_unused, spec, stanza):
+                result["is_copy"] = True
     return result

@@ -37,6 +37,7 @@ class BackupState:
         """Return the status of each replica as the store has it."""
         self.get_address: Callable[[], str] = str
         """Return the address at which the other nodes reach this one."""
+        self.resource_uid = ""
         self.report = pb.PostgreSQLBackupStatus()
         """The report of this replica. Call :meth:`publish` after changing it."""
         self.requests: list[BackupRequest] | None = None
@@ -87,14 +88,18 @@ class BackupState:
         """Return the system identifiers under which the replicas of this database have used the stanza."""
         return {report.system for report in self._stanza_reports() if report.system}
 
+    def has_used_stanza(self, spec: pb.PostgreSQLBackup) -> bool:
+        """Return whether a replica of this database reports that it writes to the stanza that ``spec`` names."""
+        return any(report.system for report in self._stanza_reports(location_of(spec)))
+
     def highest_used_timeline(self, own: int) -> int:
         """Return the timeline that a promotion must exceed, given the highest one that this replica has."""
         archived = (report.highest_timeline for report in self._stanza_reports())
         return max([own, *(timeline for timeline in archived if timeline <= own + MAX_SKIPPED_TIMELINES)])
 
-    def _stanza_reports(self) -> list[pb.PostgreSQLBackupStatus]:
+    def _stanza_reports(self, location: str = "") -> list[pb.PostgreSQLBackupStatus]:
         reports = [self.report, *(status.postgresql.backup for status in self.get_reports().values())]
-        return [report for report in reports if report.location == self.report.location]
+        return [report for report in reports if report.location == (location or self.report.location)]
 
     def set_warning(self, topic: str, text: str) -> bool:
         """Set or clear the warning about one topic. Return whether it appeared or disappeared."""

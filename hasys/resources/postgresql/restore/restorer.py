@@ -186,7 +186,8 @@ class Restorer:
         try:
             acknowledged = await self._find_acknowledged_position(record)
             current = CurrentHistory(record.system, record.line, replaces_database=True, acknowledged=acknowledged)
-            is_read_only = self._context.get_spec().backup.read_only
+            spec = self._context.get_spec().backup
+            is_read_only = spec.read_only or await self._threads.run(self._context.stanza_ownership.is_withheld, spec)
             if is_read_only:  # This node's WAL does not continue the archive.
                 current = CurrentHistory()
             result = await recovery.run(target, current)

@@ -22,7 +22,7 @@ from hasys.resources.postgresql.upgrade.tools import ToolFailed, Workspace
 AUTO_CONF = "postgresql.auto.conf"
 _SERVER_FILES = re.compile(
     rf"{SERVER_DIRECTORIES}|PG_VERSION|postmaster\.\w+|\w+\.signal|(backup_label|tablespace_map)(\.old)?"
-    r"|backup_manifest|current_logfiles|lost\+found|pgsql_tmp\.hasys"
+    r"|backup_manifest|current_logfiles|lost\+found|pgsql_tmp\.hasys|hasys\.stanzas"
 )
 """The entries at the top level of a data directory that belong to the server of one version."""
 _UNKNOWN_PARAMETER = re.compile(r'unrecognized configuration parameter "([^"]+)" in file "([^"]+)" line (\d+)')

@@ -92,7 +92,8 @@ def _exclude_runtime_file(settings: ManagedConfig) -> None:
     """Keep the old instance's configuration readable. The runtime file will have settings of the new version."""
     file = settings.role_file if settings.role_file.exists() else settings.persistent_file
     lines = read_file(file).splitlines(keepends=True)
-    kept = "".join(line for line in lines if settings.runtime_file.name not in line)
+    names = (settings.runtime_file.name, settings.archive_file.name)
+    kept = "".join(line for line in lines if not any(name in line for name in names))
     write_file(file, kept, settings.cluster.user, 0o640)
 
 

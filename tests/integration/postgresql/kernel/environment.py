@@ -322,6 +322,7 @@ class Node:
         self.cgroup.kill()
         await self._idle.wait()
         await self.replica._context.server.kill()
+        self.replica.context.settings.archive_file.unlink(missing_ok=True)
         if self.disk:
             _remove_shared_memory(self.data / "postmaster.pid")
             with self.disk.power_cut():

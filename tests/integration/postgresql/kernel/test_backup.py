@@ -145,6 +145,10 @@ async def test_a_gap_is_reported_and_ends_with_a_new_backup() -> None:
         assert not report(second).warning
         assert await repository.restore_rows() == list(range(8))
 
+        await first.start_standby()  # It archives the missing files, although the power loss has emptied /run.
+        await env.wait_for_sync_standby(second)
+        assert await repository.restore_rows(f"--set={report(second).backups[0].label}") == list(range(8))
+
 
 @pytest.mark.deep
 async def test_a_backup_reads_the_primary_if_the_standby_cannot_serve() -> None:

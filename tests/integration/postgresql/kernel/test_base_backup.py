@@ -39,7 +39,7 @@ async def assert_backup_is_independent(primary: Node, copy: Path) -> None:
     await run("pg_ctl", "start", "-D", copy, "-l", f"{copy}.log", "-o", f"-h '' -k {copy}")
     try:
         statements = ("-c", "insert into r values (99) returning n", "-c", "show archive_command")
-        assert await run("psql", "-XAtq", "-h", copy, "-p", str(PORT), *statements) == "99\n/bin/true\n"
+        assert await run("psql", "-XAtq", "-h", copy, "-p", str(PORT), *statements) == "99\n(disabled)\n"
     finally:
         await run("pg_ctl", "stop", "-D", copy, "-m", "immediate")
 
