@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from anyio.abc import TaskGroup
 
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.model.placement_records import NodeState
@@ -23,6 +24,26 @@ from hasys.resources.ocf_promotable.instance import Instance
 from hasys.resources.ocf_promotable.service import RECORD_GROUP, NodeServices, parse_local_record
 from hasys.resources.ocf_promotable.shared_state import GroupState
 from hasys.v1 import objects_pb2 as pb
+
+
+def may_move_to(name: str, group: pb.Group, nodes: Mapping[str, pb.Node]) -> bool:
+    """Return whether the group would move to a node by itself. Only the leader knows that, so doubt counts as no."""
+    node, holder = nodes.get(name), nodes.get(group.status.assignment.node)
+    entry = next((entry for entry in group.spec.nodes if entry.name == name), None)
+    if node is None or holder is None or entry is None:
+        return False
+    failover = pb.Failover()
+    failover.CopyFrom(group.spec.failover)
+    fill_defaults(failover)
+    is_limited = failover.HasField("limit") and len(group.status.failovers) >= failover.limit.failovers
+    if failover.mode == failover.Manual or failover.gates or is_limited or group.status.paused:
+        return False
+    return (
+        (entry.takeover == entry.Auto if entry.HasField("takeover") else node.spec.site == holder.spec.site)
+        and node.status.state == NodeState.READY.value
+        and not holder.status.maintenance
+        and set(node.status.networks) <= set(holder.status.networks)
+    )
 
 
 class PromotableInstanceManager:
@@ -139,6 +160,7 @@ class PromotableInstanceManager:
             "" if assignment.revoked else assignment.previous_node,
             group.status.loss_accepted_epoch,
             is_in_maintenance=is_in_maintenance(cache, name, self._node),
+            may_move_here=may_move_to(self._node, group, cache.nodes),
         )
 
     def _report_status(self, ref: Ref, state: str, message: str) -> None:

@@ -58,6 +58,7 @@ class LastPrimary:
         group, now = self._get_group(), anyio.current_time()
         is_stuck = (
             self.may_resume
+            and group.may_move_here  # Otherwise it could win the election, and no node would run the group.
             and group.holder not in ("", self._node)
             and (self.find_blocked_standbys() or shared_state.find_absent(self._state.value, group))
         )

@@ -42,6 +42,8 @@ class GroupState:
     """The node that is stopping the group gracefully, or ""."""
     loss_accepted_epoch: int = 0
     is_in_maintenance: bool = False
+    may_move_here: bool = True
+    """Whether the group would move to this node without an operator, if it failed on its holder."""
 
 
 class SharedState:

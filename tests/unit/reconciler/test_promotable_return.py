@@ -1,0 +1,31 @@
+"""Test when the last primary of a promotable resource can expect the group to return to it."""
+
+from __future__ import annotations
+
+import pytest
+from google.protobuf import text_format
+
+from hasys.reconciler.replicas.ocf_promotable import may_move_to
+from hasys.v1 import objects_pb2 as pb
+
+
+@pytest.mark.parametrize(
+    ("group_text", "node_text", "expected"),
+    [
+        ("", "", True),
+        ("spec {failover {limit {}}} status {failovers: [2, 3]}", "", True),
+        ("spec {failover {limit {}}} status {failovers: [2, 3, 4]}", "", False),
+        ("spec {failover {mode: Manual}}", "", False),
+        ("spec {failover {gates: 'replicating'}}", "", False),
+        ("status {paused: true}", "", False),
+        ("", "status {state: 'Drained'}", False),
+        ("", "status {networks {key: 'eth0' value: 'no link'}}", False),
+        ("", "spec {site: 'remote'}", False),
+    ],
+)
+def test_group_returns_only_if_no_operator_is_needed(group_text: str, node_text: str, expected: bool) -> None:
+    group = text_format.Parse("spec {nodes {name: 'n1'}} status {assignment {node: 'n2'}}", pb.Group())
+    nodes = {name: pb.Node(status=pb.NodeStatus(state="Ready")) for name in ("n1", "n2")}
+    text_format.Merge(group_text, group)
+    text_format.Merge(node_text, nodes["n1"])
+    assert may_move_to("n1", group, nodes) == expected
