@@ -91,16 +91,18 @@ def count_ipvs_servers(env: VmEnv, name: str) -> int:
     return str(env.guests[name].sh("ipvsadm -Ln 2>/dev/null", check=False)[1]).count("Route")
 
 
-def test_open_connections_survive_switchover_and_failover(env: VmEnv) -> None:
+def test_open_connections_survive_switchover_and_failover(env: VmEnv, request: pytest.FixtureRequest) -> None:
     (env.directory / "web.yaml").write_text(MANIFEST)
     env.hasys("apply", "-f", str(env.directory / "web.yaml"))
     env.wait_active("n1", TIMEOUT_SECONDS)
     assert set(count_by_server(CONNECTIONS)) == {"s1", "s2"}
     assert (count_ipvs_servers(env, "n1"), count_ipvs_servers(env, "n2")) == (2, 0), "the Active alone balances"
     clients = [Client() for _ in range(CONNECTIONS)]
+    for client in clients:
+        request.addfinalizer(client.close)
     before = [client.server for client in clients]
 
-    env.hasys("switchover", "web", "--to", "n2", timeout=TIMEOUT_SECONDS)
+    env.hasys("switchover", "web", "--to", "n2", f"--timeout={TIMEOUT_SECONDS:g}s", timeout=TIMEOUT_SECONDS)
     assert [client.request() for client in clients] == before
     assert (count_ipvs_servers(env, "n1"), count_ipvs_servers(env, "n2")) == (0, 2)
 

@@ -31,6 +31,8 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
+SLOW_DETECTION = ("--heartbeat-interval", "5s", "--heartbeat-misses", "6")
+"""These guests run at normal priority, so a busy host can stall one for longer than the lease of any profile."""
 MARIADB = """apiVersion: hasys/v1
 kind: Group
 metadata: {name: mariadb}
@@ -125,7 +127,8 @@ def running_cluster(
 ) -> Iterator[tuple[GuestCluster, dict[str, Any]]]:
     """Yield a cluster of guests, with a witness if there are two, and the guests by name."""
     with ConfinedLab(security) as lab:
-        cluster = GuestCluster(lab, nodes=nodes, witness="w" if len(nodes) == 2 else None, profile="wan")
+        witness = "w" if len(nodes) == 2 else None
+        cluster = GuestCluster(lab, nodes=nodes, witness=witness, profile="wan", options=SLOW_DETECTION)
         guests = {name: lab.machine(name, host) for host, name in enumerate(nodes, 1)}
         if cluster.witness:
             lab.machine("w", 3, (*hasys_command(), "witness", "run", "--config", str(cluster.folder / "w/node.yaml")))
