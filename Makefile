@@ -347,7 +347,7 @@ pythons: test-setup  ## suite: the lock file, fast tests and demo with each Pyth
 NEWEST_PYTHON = $(shell sed -n 's/.*Python :: \(3\.[0-9]*\)".*/\1/p' pyproject.toml | tail -n 1)
 NEWEST_PREFIX = /opt/hasys-tests/python/$(NEWEST_PYTHON)
 
-newest-python:  ## suite: the same with only the newest supported Python, from conda-forge (root, micromamba)
+newest-python:  ## suite: the same with only the newest supported Python, from conda-forge (root, micromamba); HASYS_TEST_PATHS=tests/unit
 	@[ -x $(NEWEST_PREFIX)/bin/python ] || micromamba create -q -y -p $(NEWEST_PREFIX) -c conda-forge python=$(NEWEST_PYTHON)
 	@$(MAKE) --no-print-directory pythons PYTHON=$(NEWEST_PREFIX)/bin/python
 

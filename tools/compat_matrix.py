@@ -60,7 +60,8 @@ class Environment:
 def check_steps(name: str) -> dict[str, list[str]]:
     """Return the steps that run the fast tests and the demo with the programs of the environment ``name``."""
     bin_dir = Environment(name, {}).directory / "venv" / "bin"
-    return {"tests": [f"{bin_dir}/pytest", *PYTEST_OPTIONS, *TEST_PATHS], "demo": [f"{bin_dir}/hasys", "demo"]}
+    paths = os.environ.get("HASYS_TEST_PATHS", "").split() or TEST_PATHS
+    return {"tests": [f"{bin_dir}/pytest", *PYTEST_OPTIONS, *paths], "demo": [f"{bin_dir}/hasys", "demo"]}
 
 
 def python_environments() -> Iterator[Environment]:

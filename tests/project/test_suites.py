@@ -28,7 +28,7 @@ NON_SUITE_TARGETS = {
 }  # fmt: skip
 SUBSET_TARGETS = {
     "unit", "integration", "kernel", "etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql",
-    "two-nodes", "upgrade", "adoption", "newest-python",
+    "two-nodes", "upgrade", "adoption",
 }  # fmt: skip
 """The targets that only select a subset of the tests that other targets run."""
 

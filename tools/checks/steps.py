@@ -27,7 +27,7 @@ RELEASE = {
     },
     "postgresql-versions": "postgresql-versions POSTGRESQL_VERSIONS='13 18' "
     "ARGS=\"-m 'not (deep or long)' -k 'test_promotion.py or test_rejoin.py or test_slots.py'\"",
-    "newest-python": "newest-python",
+    "newest-python": "newest-python HASYS_TEST_PATHS=tests/unit",
     "lifecycle": "lifecycle ARGS='--minutes 6 --seed {seed}'",
     "postgresql-faults": "postgresql-faults ARGS='--minutes 0.5 --seed {seed}'",
     "sim": "sim ARGS='--minutes 1 --seed {seed}'",
@@ -46,7 +46,7 @@ ROTATION = {
             "deep", "long", "matrix-etcd", "databases", "shares", "arbiter", "monitoring", "modules", "sdk", "ansible",
             "install-test", "manual", "vm-test", "package-test", "arm64", "selinux", "wine", "directories",
             "postgresql-versions", "oldkernel", "promotable", "host-networks", "sim", "sim-leases", "pythons", "lowest",
-            "newest", "pips", "old-systems", "planted-bugs",
+            "newest", "pips", "old-systems", "planted-bugs", "newest-python",
         )
     },
     "histories": "histories TIMES=30 HASYS_TIMES=30",
