@@ -6591,7 +6591,9 @@ class OperationSpec(_message.Message):
     cancels: _builtins.str
     """For Cancel: the name of the operation to cancel."""
     internal: _builtins.bool
-    """For Run: the command is one step of a hasys command, which reports the result itself."""
+    """For Run: the command is one step of a hasys command, which reports the result itself. For Cancel: no person has
+    requested it, so the cancelled operation ends with a warning.
+    """
     @_builtins.property
     def command(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """For Run."""
