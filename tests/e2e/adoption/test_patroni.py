@@ -284,6 +284,11 @@ def test_loss_of_the_synchronous_standby_during_the_adoption_does_not_block_comm
 @pytest.mark.long
 def test_address_of_vip_manager_becomes_a_virtual_ip() -> None:
     with patroni_lab(Setup(has_vip_manager=True)) as patroni:
+        patroni.query("n2", f"alter system set listen_addresses = 'localhost, {VIP}'")
+        refusal = adoption.run_adopt(patroni.cluster, "n1", "patroni", "--yes")
+        assert refusal.returncode
+        assert has_message(" ".join((refusal.stdout + refusal.stderr).split()), "adopt_patroni.binds_to_address")
+        patroni.query("n2", "alter system reset listen_addresses")
         writer = Writer(patroni, "direct", f"{VIP}:5432", watches=False)
 
         def holders() -> list[str]:
