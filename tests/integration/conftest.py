@@ -10,6 +10,7 @@ import pytest
 from tests.support import blocking
 
 
-def pytest_collectstart(collector: pytest.Collector) -> None:
-    if isinstance(collector, pytest.Module) and "/kernel/" not in collector.nodeid:
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    # Not during the collection: 'make deep' collects both kinds of test, and runs the kernel tests first.
+    if "/kernel/" not in item.nodeid:
         blocking.forbid()
