@@ -26,7 +26,9 @@ CHOSEN = {
     "monitoring": ("test_alerts.py::*",),
     "packages": ("test_package_managers.py::*dnf-bullseye*",),
     "promotable": (
+        "test_relay_log.py::test_blocked_failover_returns_*",
         "test_relay_log.py::test_failover_waits_*",
+        "test_relay_log.py::test_standby_is_not_promoted_*",
         "test_relay_log.py::test_standby_that_has_lost_*",
         "test_relay_log.py::test_primary_without_a_standby_*",
     ),
@@ -44,6 +46,7 @@ CHOSEN = {
 """Patterns of node ids, by their directory in tests/e2e."""
 ADDED = (
     "e2e/adoption/test_keepalived_difference.py::test_same_things_run_*",
+    "e2e/adoption/test_keepalived_difference.py::test_replica_that_restarts_empty_*",
     "integration/postgresql/kernel/test_base_backup.py::test_a_base_backup_*",
     "integration/postgresql/kernel/test_restore.py::test_a_time_excludes_*",
     "integration/postgresql/kernel/test_restore.py::test_a_rehearsal_*",
