@@ -47,6 +47,12 @@ _APART_NEEDS_LEADER = msg(
     "under this two-node policy the survivor takes over without a leader, so nothing could stop the other group "
     "first: use preferApartFrom, or add a witness",
 )
+_REPLICA_NEEDS_PROMOTION = msg(
+    "validation.replica_command_with_safe",
+    "the two-node policy safe promotes no Standby automatically, so an Active that restarts empty could erase the "
+    "replica that standby starts: add a witness or choose another policy (see 'hasys docs two-nodes'); remove "
+    "standbyNeedsActive only if standby starts no replication",
+)
 
 
 def check_two_node_replication(
@@ -76,6 +82,22 @@ def check_two_node_replication(
             yield Fault(ref_of(obj), "spec.placement.apartFrom", _APART_NEEDS_LEADER)
         elif policy == _GATEWAY and obj.WhichOneof("kind") in ("shared_disk", "replicated_volume"):
             yield Fault(ref_of(obj), "kind", _DISK_NEEDS_ARBITER)
+        elif policy == _SAFE and _may_start_replica(obj) and not _may_start_replica(view.get(ref_of(obj))):
+            # A stored one must not block its own correction, an undo, or the removal of a failed third voter.
+            yield from check_replica_commands([obj])
+
+
+def check_replica_commands(objects: Iterable[pb.Object]) -> Iterator[Fault]:
+    """Yield a fault for each Command whose service could lose its data under the policy safe."""
+    for obj in filter(_may_start_replica, objects):
+        yield Fault(ref_of(obj), "spec.standbyNeedsActive", _REPLICA_NEEDS_PROMOTION)
+
+
+def _may_start_replica(obj: pb.Object | None) -> bool:
+    if obj is None or obj.command.metadata.HasField("deleting"):
+        return False
+    # The import writes "true" if keepalived has no script for BACKUP.
+    return obj.command.spec.standby_needs_active and list(obj.command.spec.standby.command) != ["true"]
 
 
 def _check_group_count(objects: list[pb.Object], view: StateReader) -> Iterator[Fault]:

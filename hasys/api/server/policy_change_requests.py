@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCES
-from hasys.api.schema.quorum_mode_restrictions import check_two_node_replication
+from hasys.api.schema.quorum_mode_restrictions import check_replica_commands, check_two_node_replication
 from hasys.config import SAFE, Member, NodeConfig
 from hasys.config.node_yaml_parser import check_mode
 from hasys.config.policy_mode import Mode
@@ -84,6 +84,10 @@ class PolicyChangePlanner:
             self._check_objects(target.policy)
         else:
             target = self._validated(requested, record.member)
+        # Each change passes through the mode safe, so the present mode counts only if none is in progress.
+        if target.policy == SAFE and target not in (record.origin, record.target or record.mode):
+            for fault in check_replica_commands(self._machine.list("Command")):
+                raise Refused(concat(str(fault.ref), ": ", fault.message))
         return record if record.target is None and target == record.mode else record.aim_at(target)
 
     def undo(self) -> PolicyRecord:

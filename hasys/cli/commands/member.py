@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from click.core import ParameterSource
 
 from hasys.api.schema.json_output import pick_fields
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.quorum_mode_restrictions import check_replica_commands
 from hasys.cli import cluster_connection
 from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
@@ -25,7 +27,7 @@ from hasys.config import SAFE, Member, NodeConfig, endpoint
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused, Unavailable
+from hasys.model.errors import HasysError, Refused, Unavailable
 from hasys.node import invitations
 from hasys.node import paths as node_paths
 from hasys.node.init_validation import check_dns_label, parse_member
@@ -463,7 +465,19 @@ async def _remove_member(
         response = await client.remove_member(name)
         if len(response.members) > 2:
             return response, api.ClusterView()
-        return response, await wait_for_policy_change(client, timeout, echo)
+        cluster = await wait_for_policy_change(client, timeout, echo)
+        if cluster.policy == SAFE:
+            with suppress(HasysError):  # The removal has succeeded in any case.
+                for fault in check_replica_commands((await client.list("Command", stale=True)).objects):
+                    warn(
+                        msg(
+                            "cli_member.data_at_risk",
+                            "warning: {name} is at risk: {cause}",
+                            name=fault.ref,
+                            cause=fault.message,
+                        )
+                    )
+        return response, cluster
 
 
 async def _replace_member(old: str, new: NewMember, timeout: float) -> api.ChangeMemberResponse:

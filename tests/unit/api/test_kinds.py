@@ -53,6 +53,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "Command": (
         "reconciler/role_follower.py", "resources/role_scripts.py", "resources/registry.py",
         "api/schema/farm_expansion.py", "node/shutdown_demotion.py",
+        # The two-node policy safe does not suit a standby script that starts a replica.
+        "api/schema/quorum_mode_restrictions.py", "api/server/policy_change_requests.py", "cli/commands/member.py",
         # 'hasys protect' proposes a command that routes UDP replies.
         "cli/commands/protect/proposal.py",
     ),

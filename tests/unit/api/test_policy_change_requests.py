@@ -10,6 +10,7 @@ import pytest
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref, copy_object
+from hasys.api.schema.quorum_mode_restrictions import check_two_node_replication
 from hasys.api.server.policy_change_requests import PolicyChangePlanner
 from hasys.config import Member, NodeConfig
 from hasys.config.policy_mode import Mode
@@ -129,3 +130,48 @@ def test_leader_transfers_the_in_sync_set_only_between_the_modes_without_a_polic
     assert transfer(MAJORITY_MODE, LEASES_MODE) == (False, 6)
     assert transfer(TOKENS_MODE, LEASES_MODE) == (False, 6)
     assert transfer(LEASES_MODE, MAJORITY_MODE) == (True, 7)
+
+
+def role_command(standby: str = "follow", *, needs_active: bool = True) -> pb.Object:
+    step = pb.CommandStep(metadata=pb.Metadata(name="notify", group="web"))
+    step.spec.standby.command.append(standby)
+    step.spec.standby_needs_active = needs_active
+    return pb.Object(command=step)
+
+
+def log_with_replica_command(record: PolicyRecord) -> CommandLog:
+    log = log_with(record)
+    log.must_put(group("web", "n1", "n2"), role_command())
+    return log
+
+
+@pytest.mark.parametrize("policy", ["", "safe", "arbiter", "gateway", "alone-allowed"])
+def test_new_replica_command_is_refused_only_under_safe(policy: str) -> None:
+    log = CommandLog()
+    harmless = [role_command("true"), role_command(needs_active=False)]
+    assert not [*check_two_node_replication(harmless, log.machine, policy)]
+    for stored in (group("web", "n1", "n2"), *harmless):
+        log.must_put(stored)
+        faults = check_two_node_replication([role_command()], log.machine, policy)
+        assert any(has_message(f.message, "validation.replica_command_with_safe") for f in faults) == (policy == "safe")
+
+
+@pytest.mark.parametrize(
+    "record", [PolicyRecord(ARBITER), PolicyRecord(SAFE_MODE, 2, ARBITER, Mode("alone-allowed"), ARBITER)]
+)
+def test_change_to_safe_is_refused_with_a_replica_command(record: PolicyRecord) -> None:
+    pair = planner(log_with_replica_command(record), N1, N2)
+    with pytest.raises(Refused, match=pattern("validation.replica_command_with_safe")):
+        pair.set_policy(SAFE_MODE)
+    assert pair.set_policy(Mode("alone-allowed")).target == Mode("alone-allowed")
+
+
+def test_replica_command_blocks_no_recovery() -> None:
+    removal = planner(log_with_replica_command(PolicyRecord(MAJORITY_MODE)), N1, N2, WITNESS).remove("w", None)
+    assert removal is not None
+    assert removal.target == SAFE_MODE
+    log = log_with_replica_command(PolicyRecord(SAFE_MODE))
+    assert not [*check_two_node_replication([role_command("corrected")], log.machine, "safe")]
+    assert planner(log, N1, N2).set_policy(SAFE_MODE) == PolicyRecord(SAFE_MODE)
+    joining = log_with_replica_command(planner(log, N1, N2).add(WITNESS))
+    assert planner(joining, N1, N2, WITNESS).undo().target == SAFE_MODE
