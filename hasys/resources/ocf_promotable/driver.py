@@ -154,7 +154,8 @@ class PromotableDriver(Driver):
             pending = service.has_old_parameters and msg(
                 "promotable.parameters_pending", "the new parameters take effect here after a switchover"
             )
-            self.set_state(State.RUNNING, warning or pending or "", degraded=bool(warning))
+            notes = (warning or pending or "", self._standbys.timeout_warning)
+            self.set_state(State.RUNNING, join_texts("; ", filter(None, notes)), degraded=bool(warning))
             await self._state.wait_for_change()
             if anyio.current_time() >= check_at:
                 result = await service.monitor()

@@ -10,6 +10,7 @@ from contextlib import suppress
 
 import anyio
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.resources.ocf_promotable import mysql, shared_state
 from hasys.resources.ocf_promotable.instance import Instance
@@ -24,6 +25,8 @@ STALL_SHARE = 0.6
 
 A shorter time would rule out the Standby before a fault of the Active's network has moved the group.
 """
+MIN_TIMEOUT_SECONDS = 10.0
+"""The server's timeout that gives such a move twice the time that it needs."""
 
 
 class Standbys:
@@ -33,6 +36,20 @@ class Standbys:
         self._instance, self._record_event = instance, record_event
         self._state, self._service = instance.state, instance.service
         self._dropping = anyio.Lock()
+        self._timeout = MIN_TIMEOUT_SECONDS
+
+    @property
+    def timeout_warning(self) -> str:
+        """A warning if the server's timeout is too short, or "". It is read only while a Standby is current."""
+        if not self._current or self._timeout >= MIN_TIMEOUT_SECONDS:
+            return ""
+        return msg(
+            "promotable.short_timeout",
+            "rpl_semi_sync_master_timeout is {value} ms, so a network fault could leave no Standby to fail over to; "
+            "set it to {minimum} or more on every node",
+            value=round(self._timeout * 1000),
+            minimum=round(MIN_TIMEOUT_SECONDS * 1000),
+        )
 
     @property
     def _current(self) -> frozenset[str]:
@@ -74,6 +91,7 @@ class Standbys:
         stall, deadline = "", 0.0
         while self._current:
             status = await client.read_primary()
+            self._timeout = status.timeout
             interval = min(max(status.timeout / POLLS_PER_TIMEOUT, shared_state.POLL_SECONDS), MAX_POLL_SECONDS)
             if status.is_alone:
                 await self._drop_nodes(await _find_behind(client, self._current, status.position))

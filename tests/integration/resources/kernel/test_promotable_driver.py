@@ -688,3 +688,16 @@ async def test_primary_drops_a_standby_that_does_not_acknowledge(
             assert n1.instance.state.record.current == {"n1"}
             mariadb.semisync, mariadb.replica["Gtid_IO_Pos"] = healthy, "0-1-6"
             await cluster.until(lambda: "n2" in n1.instance.state.record.current)
+
+
+async def test_short_semisync_timeout_is_reported_until_it_is_raised(tmp_path: Path, mariadb: MariaDB) -> None:
+    mariadb.semisync = replace(mariadb.semisync, timeout=5.0)
+    async with start_cluster(tmp_path, agent=MARIADB) as cluster:
+        n1 = cluster.nodes[0]
+        async with running(driver := await n1.promote()):
+            await cluster.until(lambda: "is 5000 ms" in driver.condition.message)
+            assert has_message(driver.condition.message, "promotable.short_timeout", minimum="10000")
+            assert (driver.condition.state, driver.condition.degraded) == (State.RUNNING, False)
+            assert n1.instance.state.record.current == {"n1", "n2"}
+            mariadb.semisync = replace(mariadb.semisync, timeout=10.0)
+            await cluster.until(lambda: not driver.condition.message)
