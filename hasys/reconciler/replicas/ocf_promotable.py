@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from anyio.abc import TaskGroup
 
+from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
@@ -26,7 +27,7 @@ from hasys.resources.ocf_promotable.shared_state import GroupState
 from hasys.v1 import objects_pb2 as pb
 
 
-def may_move_to(name: str, group: pb.Group, nodes: Mapping[str, pb.Node]) -> bool:
+def may_move_to(name: str, group: pb.Group, nodes: Mapping[str, pb.Node], groups: Mapping[str, pb.Group]) -> bool:
     """Return whether the group would move to a node by itself. Only the leader knows that, so doubt counts as no."""
     node, holder = nodes.get(name), nodes.get(group.status.assignment.node)
     entry = next((entry for entry in group.spec.nodes if entry.name == name), None)
@@ -41,9 +42,25 @@ def may_move_to(name: str, group: pb.Group, nodes: Mapping[str, pb.Node]) -> boo
     return (
         (entry.takeover == entry.Auto if entry.HasField("takeover") else node.spec.site == holder.spec.site)
         and node.status.state == NodeState.READY.value
-        and not holder.status.maintenance
+        and not (holder.status.maintenance or node.status.maintenance)
         and set(node.status.networks) <= set(holder.status.networks)
+        and not _is_barred_by_rule(name, group, groups)
     )
+
+
+def _is_barred_by_rule(node: str, group: pb.Group, groups: Mapping[str, pb.Group]) -> bool:
+    """Apply :func:`hasys.placement.group_rules.find_obstacle` to stored objects, as an agent has no cluster view."""
+    rules = group.spec.placement
+    present = {name: other for name, other in groups.items() if other.status.assignment.node == node}
+    if (rules.with_group and rules.with_group not in present) or present.keys() & set(rules.apart_from):
+        return True
+    yielding = (other for other in present.values() if group.metadata.name in other.spec.placement.apart_from)
+    return any(_is_pinned(other) for other in yielding)
+
+
+def _is_pinned(group: pb.Group) -> bool:
+    phase = adoption_phase(group)
+    return group.status.paused or bool(group.status.maintenance) or (phase is not None and not phase.is_managed)
 
 
 class PromotableInstanceManager:
@@ -160,7 +177,7 @@ class PromotableInstanceManager:
             "" if assignment.revoked else assignment.previous_node,
             group.status.loss_accepted_epoch,
             is_in_maintenance=is_in_maintenance(cache, name, self._node),
-            may_move_here=may_move_to(self._node, group, cache.nodes),
+            may_move_here=may_move_to(self._node, group, cache.nodes, cache.groups),
         )
 
     def _report_status(self, ref: Ref, state: str, message: str) -> None:

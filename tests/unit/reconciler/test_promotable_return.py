@@ -20,6 +20,7 @@ from hasys.v1 import objects_pb2 as pb
         ("status {paused: true}", "", False),
         ("", "status {state: 'Drained'}", False),
         ("", "status {networks {key: 'eth0' value: 'no link'}}", False),
+        ("", "status {maintenance: 'upgrade'}", False),
         ("", "spec {site: 'remote'}", False),
     ],
 )
@@ -28,4 +29,28 @@ def test_group_returns_only_if_no_operator_is_needed(group_text: str, node_text:
     nodes = {name: pb.Node(status=pb.NodeStatus(state="Ready")) for name in ("n1", "n2")}
     text_format.Merge(group_text, group)
     text_format.Merge(node_text, nodes["n1"])
-    assert may_move_to("n1", group, nodes) == expected
+    assert may_move_to("n1", group, nodes, {}) == expected
+
+
+@pytest.mark.parametrize(
+    ("rule", "other_node", "other_text", "expected"),
+    [
+        ("with_group: 'web'", "n1", "", True),
+        ("with_group: 'web'", "n2", "", False),
+        ("apart_from: 'web'", "n1", "", False),
+        ("apart_from: 'web'", "n3", "", True),
+        ("prefer_apart_from: 'web'", "n1", "status {paused: true}", True),
+        ("", "n1", "spec {placement {apart_from: 'db'}}", True),
+        ("", "n1", "spec {placement {apart_from: 'db'}} status {paused: true}", False),
+        ("", "n3", "spec {placement {apart_from: 'db'}} status {paused: true}", True),
+        ("", "n1", "spec {placement {apart_from: 'db'}} status {maintenance: 'upgrade'}", False),
+        ("", "n1", "spec {placement {apart_from: 'db'}} status {adoption {phase: 'Pausing'}}", False),
+    ],
+)
+def test_group_returns_only_if_the_rules_allow_it(rule: str, other_node: str, other_text: str, expected: bool) -> None:
+    group = text_format.Parse("spec {nodes {name: 'n1'}} status {assignment {node: 'n2'}}", pb.Group())
+    other = text_format.Parse(other_text, pb.Group())
+    group.metadata.name, other.status.assignment.node = "db", other_node
+    text_format.Merge(rule, group.spec.placement)
+    nodes = {name: pb.Node(status=pb.NodeStatus(state="Ready")) for name in ("n1", "n2")}
+    assert may_move_to("n1", group, nodes, {"db": group, "web": other}) == expected
