@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.cluster_view import ClusterView, Group, ResourceState
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
@@ -139,7 +139,9 @@ def _find_missing_dependencies(group: Group, view: ClusterView) -> dict[str, str
                 group=name,
                 phase=dependency.phase.value,
             )
-        elif _is_awaiting_holder_contact(dependency, view):
+        elif _is_awaiting_holder_contact(dependency, view) or (
+            name in group.record.waits.split(", ") and _is_still_starting(dependency, view)
+        ):
             missing[name] = msg(
                 "placement.dependency_not_running",
                 "waiting for {group}, which is {phase}",
@@ -153,6 +155,18 @@ def _is_awaiting_holder_contact(group: Group, view: ClusterView) -> bool:
     """Return whether the cluster is starting and the group's node has not made contact yet."""
     node = view.nodes.get(group.assignment.node)
     return view.cold and node is not None and not node.seen.boot_id
+
+
+def _is_still_starting(group: Group, view: ClusterView) -> bool:
+    """Return whether an essential resource has yet to run. A leader that missed the reboot shows that as Degraded.
+
+    This only prolongs a wait, because a group that restarts one resource may well be serving.
+    """
+    return not (group.farm or explain_maintenance(group, view)) and any(
+        resource.essential and resource.state in (ResourceState.STOPPED, ResourceState.STARTING)
+        for resource in group.resources
+        if group.is_resource_report_current(resource) and not resource.deleting
+    )
 
 
 def _is_dependency_stuck(group: Group | None) -> bool:

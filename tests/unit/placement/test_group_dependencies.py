@@ -123,3 +123,19 @@ def test_group_on_unseen_node_does_not_count_as_running_after_cold_start() -> No
     view = ClusterView(PROFILES["default"], leader_since=NOW, silent_since=0.0, now=NOW, nodes=nodes, groups=groups)
     assert decide(replace(view, cold=True), NOW).groups["app"].waits == "db"
     assert "app" not in decide(view, NOW).groups
+
+
+def test_wait_after_cold_start_lasts_until_the_dependency_has_started() -> None:
+    """The node's first report can replace the stale one before the leader has noticed the reboot."""
+    app, db = make_group("app", "n1", needs=("db",)), make_group("db", "n2")
+    waiting = builders.with_changes(app, waits="db")
+    resource = replace(db.resources[0], state=ResourceState.STARTING, boot=boot_hash("b"))
+    starting = replace(db, resources=(resource,))
+    after = decide_for(waiting, starting).groups
+    assert after["db"].phase is Phase.DEGRADED
+    assert after.get("app", waiting.record).waits == "db"
+
+    assert decide_for(waiting, db).groups["app"].waits == ""
+    optional = replace(resource, name="report", state=ResourceState.FAILED, essential=False)
+    assert decide_for(waiting, replace(db, resources=(*db.resources, optional))).groups["app"].waits == ""
+    assert "app" not in decide_for(app, starting).groups, "the restart of one resource begins no wait"
