@@ -24,7 +24,7 @@ CHOSEN = {
     "manual": ("test_tutorial.py::test_first_cluster",),
     "modules": ("test_three_commands.py::*mariadb*", "test_kvm.py::*", "test_ocf_modules.py::*"),
     "monitoring": ("test_alerts.py::*",),
-    "packages": ("test_package_managers.py::*dnf-bullseye*",),
+    "packages": ("test_package_managers.py::*",),
     "promotable": (
         "test_relay_log.py::test_blocked_failover_returns_*",
         "test_relay_log.py::test_failover_waits_*",

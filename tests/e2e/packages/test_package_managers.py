@@ -206,7 +206,7 @@ def _run_life_cycle(
         before = system.hasys_processes()
         assert system.sh(system.install_command("later", name)).count("store restarted") == 1
         assert not system.hasys_processes() & before
-        assert system.wait_for_application() == application
+        assert system.wait_for_application() == application, system.sh("journalctl -q -o short-precise -u 'hasys*'")
 
     _refuse_removal(system, application)
     barrier.wait()
