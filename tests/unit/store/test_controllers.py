@@ -441,7 +441,8 @@ async def test_first_grant_of_epoch_is_recorded_with_its_time_and_cause() -> Non
             english("placement.handover_no_holder"),
             "n1",
         )
-        assert 3000 < (assigned.time.ToNanoseconds() - event.time.ToNanoseconds()) / 1e9 <= 3600
+        age = asyncio.get_running_loop().time() - (now - 3600)  # The virtual clock runs ahead of the wall clock.
+        assert 3000 < (assigned.time.ToNanoseconds() - event.time.ToNanoseconds()) / 1e9 <= age
 
 
 @pytest.mark.anyio
