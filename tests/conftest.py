@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, settings
 
 pytest.register_assert_rewrite("tests.support")  # It must precede the first import from that package.
 
-from tests.support import loops  # noqa: E402
+from tests.support import blocking, loops  # noqa: E402
 
 pytest_plugins = ["tests.results", "tests.sample", "tests.skips", "tests.smoke"]
 
@@ -37,6 +37,15 @@ def pytest_collection_finish() -> None:
     gc.freeze()
     gc.set_threshold(10_000, 20, 50)
     gc.enable()
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Fail any test in which product code makes a blocking call on an event loop.
+
+    The check is process-wide, and the lab's tests block on purpose. ``make deep`` therefore runs them first.
+    """
+    if "/kernel/" not in item.nodeid and not item.nodeid.startswith("tests/e2e/"):
+        blocking.forbid()
 
 
 @pytest.fixture
