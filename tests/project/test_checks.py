@@ -86,7 +86,7 @@ def test_neither_a_dry_run_nor_a_run_on_edited_files_counts(project):
 
 
 def test_callers_settings_cannot_narrow_a_step(project):
-    assert check(project, "release", "deep", ARGS="-kx", MAKEFLAGS=" -- ARGS=-kx") == (0, ["deep"])
+    assert check(project, "release", "long", ARGS="-kx", MAKEFLAGS=" -- ARGS=-kx") == (0, ["long"])
 
 
 def test_torn_line_loses_no_other_result(tmp_path):
