@@ -121,11 +121,7 @@ def _listen() -> socket.socket:
 
     An early browser waits for the manager to start.
     """
-    sock = socket.socket()
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
-        sock.bind(("", PORT))
+        return socket.create_server(("", PORT))
     except OSError:
-        sock.bind(("", 0))
-    sock.listen()
-    return sock
+        return socket.create_server(("", 0))
