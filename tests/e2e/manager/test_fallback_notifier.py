@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 
+import pytest
+
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
 from tests.support.lab.environment import GROUP, VIP, WEB_SERVER, lab_or_skip
 from tests.support.lab.instrumented import Cluster
@@ -13,6 +15,7 @@ from tests.support.messages import has_message
 MAX_ALERT_DELAY_SECONDS = 15.0
 
 
+@pytest.mark.timeout(300)
 def test_surviving_members_send_alerts_when_manager_dies_with_its_node() -> None:
     with lab_or_skip() as lab:
         cluster = Cluster(lab)
