@@ -154,3 +154,8 @@ def test_every_pattern_of_the_sample_names_a_test() -> None:
     files = {str(path.relative_to(ROOT)) for pattern in sample.PATTERNS for path in ROOT.glob(pattern.split("::")[0])}
     ids = PytestRun(("tests",), "", ()).collect(files)
     assert [pattern for pattern in sample.PATTERNS if not fnmatch.filter(ids, pattern)] == []
+
+
+def test_arguments_of_the_browser_suite_reach_only_pytest() -> None:
+    commands = [line for line in dry_run("browser", "ARGS=--lf").splitlines() if "--lf" in line]
+    assert [Path(command.split()[0]).name for command in commands] == ["pytest"]
