@@ -35,9 +35,9 @@ RELEASE = {
     "powercuts": "powercuts ARGS='--times 5 --seed {seed}'",
 }  # fmt: skip
 
-RUN_ALONE = frozenset({BUILD, "test", "deep", "vm-test", "newest-python"})
-"""The steps of the release check that fill two cores. The others have one cluster each, and mostly wait for it."""
-USE_PACKAGES = frozenset({"package-test", "install-test", "manual", "wine", "sdk"})
+RUN_ALONE = frozenset({BUILD, "test", "deep", "vm-test", "newest-python", "install-test"})
+"""The steps of the release check that fill two cores or have a time limit. The others have one cluster each."""
+USE_PACKAGES = frozenset({"package-test", "manual", "wine", "sdk"})
 """The steps that run one after another, because they share the files in dist/."""
 
 ROTATION = {
