@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+NODE_REPLIES = 29
+"""A node can return the reply of a call apart from the output of the command."""
 ROLE_COMMANDS = 28
 """A Command can have ``standby`` and ``fault``, and a monitor can have ``tracking``."""
 POSTGRESQL_COPIES = 28
@@ -76,7 +78,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = ROLE_COMMANDS
+HIGHEST_FEATURE_LEVEL = NODE_REPLIES
 """The highest level of a feature or an operation type in this module."""
 
 

@@ -73,18 +73,19 @@ def test_each_new_feature_has_its_own_level() -> None:
     Levels up to 3 cover several features each. Start shares its level with Stop, Manager with Access, ConfigFile and
     Share with ReplicatedDirectory, LoadBalancer with farms, Cancel with the operations that it cancels, and DnsName
     with site switchover. The operations of maintenance mode belong to the level of routine operations, and Pooler to
-    that of PostgreSQL operations. Copies of a PostgreSQL database came in the same release as role commands.
+    that of PostgreSQL operations. From level 28 on, the features of one release share a level.
     """
     feature_levels = [
         number
         for name, number in vars(cluster_level).items()
-        if type(number) is int and name not in ("HIGHEST_FEATURE_LEVEL", "BASE_LEVEL", "POSTGRESQL_COPIES")
+        if type(number) is int and name not in ("HIGHEST_FEATURE_LEVEL", "BASE_LEVEL")
     ]
     sharing_kinds = {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName", "Pooler", "OcfResource"}
     needed = [
         *(KINDS[kind].level for kind in {*KINDS} - sharing_kinds),
         *map(cluster_level.required_level_for_operation, {*OPERATIONS} - {"Start", "Cancel", "Restart", *MAINTENANCE}),
-        *feature_levels,
+        *(number for number in feature_levels if number < 28),
+        *{number for number in feature_levels if number >= 28},
     ]
     assert sorted(number for number in needed if number > 3) == list(range(4, max_supported_cluster_level.LEVEL + 1)), (
         "use the next free level; a feature that is not a kind also raises HIGHEST_FEATURE_LEVEL"
