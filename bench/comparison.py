@@ -23,9 +23,9 @@ from bench.monitors import cpu_seconds
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import Machine
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
-from hasys.reconciler.fact_reporter import CHECK_SECONDS, FactReporter
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.store_client import WatchBatch
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.monitoring.fact_reporter import CHECK_SECONDS, FactReporter
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

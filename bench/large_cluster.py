@@ -42,12 +42,12 @@ from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.linux.priority import NICE
 from hasys.model.errors import HasysError
-from hasys.node.cluster_config_directory_writer import write_member_dir
-from hasys.node.init_validation import ClusterPlan
-from hasys.node.pki import CertificateAuthority
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.monitor_manager import METRICS_INTERVAL_SECONDS
-from hasys.reconciler.store_client import AgentReport, StoreClient, to_batch
+from hasys.node.certificates.pki import CertificateAuthority
+from hasys.node.creation.cluster_directory import write_member_dir
+from hasys.node.creation.init_validation import ClusterPlan
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import AgentReport, StoreClient, to_batch
+from hasys.reconciler.monitoring.monitor_manager import METRICS_INTERVAL_SECONDS
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 

@@ -49,7 +49,7 @@ from hasys.lease.wire import (
 from hasys.model.errors import HasysError
 from hasys.model.farm_bucket_sets import from_hex
 from hasys.model.farm_names import instance_name, is_instance
-from hasys.reconciler.monitor_manager import METRICS_INTERVAL_SECONDS
+from hasys.reconciler.monitoring.monitor_manager import METRICS_INTERVAL_SECONDS
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 

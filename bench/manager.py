@@ -40,8 +40,8 @@ from hasys.manager.auth.sessions import SessionStore
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.v1 import manager_pb2
-from hasys.node.cluster_config_directory_writer import write_client_dir
-from hasys.node.pki import CertificateAuthority
+from hasys.node.certificates.pki import CertificateAuthority
+from hasys.node.creation.cluster_directory import write_client_dir
 from hasys.util.files import create_and_sync_file
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -34,8 +34,8 @@ from hasys.lab.lab import Lab, missing
 from hasys.lab.shell import until
 from hasys.lease import connectivity_probe, wire
 from hasys.linux.priority import raise_priority
-from hasys.node.cluster_config_directory_writer import write_cluster_directories
-from hasys.node.init_validation import plan_cluster
+from hasys.node.creation.cluster_directory import write_cluster_directories
+from hasys.node.creation.init_validation import plan_cluster
 from hasys.node.shared_witness.registry import DIRECTORY_VARIABLE
 from hasys.store import state_machine
 from hasys.store.log.file_format import SnapshotFile

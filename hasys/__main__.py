@@ -46,7 +46,7 @@ def _run_process(command: str, config_file: str) -> int:
 
             prepare_output()
         if command in ("node", "witness"):
-            from hasys.node.supervised_process_specs import supervise_node, supervise_witness
+            from hasys.node.supervision.process_specs import supervise_node, supervise_witness
 
             return supervise_node(path) if command == "node" else supervise_witness(path)
         process_entry.run_core_role(command, path)

@@ -108,7 +108,7 @@ BUGS = {
         "integration/store/test_generations.py integration/store/test_restore.py",
     ),
     "unprotect-outdated-node": Bug(
-        "workflows/unprotect.py",
+        "workflows/protection/unprotect.py",
         "if len(primaries) > 1 or is_outdated:",
         "if len(primaries) > 1:",
         "unit/workflows/test_protection.py",

@@ -5,16 +5,13 @@ from __future__ import annotations
 from hasys.api.schema import fence_levels
 from hasys.api.server import agent_reports
 from hasys.monitors import interface_health, monitor_state_machine, network_monitor, threads
-from hasys.node import file_triggered_operation_runner, supervisor
+from hasys.node import file_triggered_operation_runner
+from hasys.node.supervision import supervisor
 from hasys.placement import backoff, group_redundancy_check, role_table_outcomes, switchover_stop_supervisor
-from hasys.reconciler import (
-    connection_holds,
-    delegated_operations,
-    hasys_process_restarter,
-    monitor_manager,
-    node_boot_hook,
-)
 from hasys.reconciler.connection_sync import scanner, tickler, wire
+from hasys.reconciler.host import boot_hook, delegated_operations, process_restarter
+from hasys.reconciler.monitoring import monitor_manager
+from hasys.reconciler.network import connection_holds
 from hasys.resources.application import output_files, service_restart_supervisor
 from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip import driver as virtual_ip
@@ -114,7 +111,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
             "Output buffered while the agent is down, after which the program blocks",
             format_bytes(output_files.PIPE_BYTES),
         ),
-        ("Retry interval for a failed common start", format_seconds(node_boot_hook.RETRY_SECONDS)),
+        ("Retry interval for a failed common start", format_seconds(boot_hook.RETRY_SECONDS)),
         ("Maximum attempts to run a fence agent", str(fence_levels.MAX_ATTEMPTS)),
     ],
     "Monitors": [
@@ -139,11 +136,11 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ("Poll interval of `hasys command-files`", format_seconds(file_triggered_operation_runner.POLL_SECONDS)),
         (
             "`hasys node restart-process`: time for the process to exit before it is killed",
-            format_seconds(hasys_process_restarter.KILL_GRACE_SECONDS),
+            format_seconds(process_restarter.KILL_GRACE_SECONDS),
         ),
         (
             "`hasys node restart-process`: time for the new process to start",
-            format_seconds(hasys_process_restarter.RESTART_TIMEOUT_SECONDS),
+            format_seconds(process_restarter.RESTART_TIMEOUT_SECONDS),
         ),
         (
             "`hasys node run`: delays before consecutive restarts",

@@ -31,7 +31,7 @@ _BUCKET_OPTIONS = (
 
 
 def bucket_options(command: CommandT) -> CommandT:
-    """Add the options that complete ``--arbiter`` in a :class:`hasys.node.arbiter_setting.ArbiterOptions`."""
+    """Add the options that complete ``--arbiter`` in a :class:`hasys.node.creation.arbiter_setting.ArbiterOptions`."""
     for option in reversed(_BUCKET_OPTIONS):
         command = option(command)
     return command

@@ -71,7 +71,7 @@ def _probe_servers(targets: Sequence[str], tls_context: ssl.SSLContext) -> list[
 
 
 def _expiry_date_if_expired(path: Path) -> str:
-    from hasys.node.pki import read_certificate
+    from hasys.node.certificates.pki import read_certificate
 
     expires_at = read_certificate(path).not_valid_after_utc
     return f"{expires_at:%Y-%m-%d}" if expires_at < datetime.datetime.now(datetime.UTC) else ""

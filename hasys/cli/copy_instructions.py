@@ -8,7 +8,7 @@ from hasys.cli.output_translation import echo
 from hasys.config import Member
 from hasys.model.coded_messages import msg
 from hasys.node import paths as node_paths
-from hasys.node.cluster_config_directory_writer import start_command_without_systemd
+from hasys.node.creation.cluster_directory import start_command_without_systemd
 
 
 def print_copy_instructions(member: Member, cluster: str, out: Path) -> None:

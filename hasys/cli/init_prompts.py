@@ -25,9 +25,9 @@ from hasys.model.detection import Detection
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
-from hasys.node.arbiter_setting import ArbiterOptions, read_bucket_files
-from hasys.node.bootstrap import add_arbiter
-from hasys.node.init_validation import (
+from hasys.node.creation.arbiter_setting import ArbiterOptions, read_bucket_files
+from hasys.node.creation.bootstrap import add_arbiter
+from hasys.node.creation.init_validation import (
     ClusterPlan,
     check_arbiter_path,
     check_dns_label,
@@ -36,7 +36,7 @@ from hasys.node.init_validation import (
     parse_member,
     plan_cluster,
 )
-from hasys.node.router_check import find_default_router
+from hasys.node.creation.router_check import find_default_router
 
 _Answer = TypeVar("_Answer")
 _NO_ARBITER = ArbiterOptions("")

@@ -14,7 +14,7 @@ from hasys.cli.manager_rights import CEILINGS, ManagerRights
 from hasys.cli.output_translation import translate, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.node.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
+from hasys.node.certificates.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
 from hasys.util.files import read_or_empty
 
 _NO_ENROLLMENT = "none"

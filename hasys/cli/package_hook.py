@@ -1,7 +1,7 @@
 """The program that dpkg, apt and dnf run before and after they change packages.
 
 apt runs dpkg several times, and a service can stay stopped in between. An upgrade therefore lasts until the hook of
-apt itself ends it. :mod:`hasys.node.package_hook_files` configures the calls.
+apt itself ends it. :mod:`hasys.node.installation.package_hook_files` configures the calls.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pathlib import Path
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.reconciler.package_upgrades import PackageUpgrade
+from hasys.reconciler.host.package_upgrades import PackageUpgrade
 
 _FLOCK_STRUCT = "hhqqi"
 

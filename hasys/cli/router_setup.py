@@ -10,7 +10,7 @@ from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import Member
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.router_check import ASSUMPTION, RouterNotTested, check_router, find_default_router
+from hasys.node.creation.router_check import ASSUMPTION, RouterNotTested, check_router, find_default_router
 
 
 def recommend_policy(members: Sequence[Member]) -> str:

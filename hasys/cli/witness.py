@@ -36,12 +36,13 @@ def main() -> int:
                     node=config.name,
                 )
             )
-        from hasys.node import certificate_renewal, member_machine_verification
+        from hasys.node.certificates import renewal
+        from hasys.node.membership import machine_verification
         from hasys.store.main import run  # Imported late so that a refusal is immediate.
 
-        member_machine_verification.wait_for_own_address(config)
+        machine_verification.wait_for_own_address(config)
         command = [sys.executable, "-P", "-m", "hasys", "cert", "keep", "--config", str(config.path)]
-        certificate_renewal.start_watcher(config, command)
+        renewal.start_watcher(config, command)
         run(config)
     except HasysError as e:
         sys.stderr.write(concat("hasys-witness: ", e, "\n"))

@@ -298,7 +298,7 @@ class NodeConfig:
 
     @property
     def object_cache_file(self) -> Path:
-        """The agent's copy of the stored objects (:mod:`hasys.reconciler.persistent_object_cache`)."""
+        """The agent's copy of the stored objects (:mod:`hasys.reconciler.cluster.persistent_object_cache`)."""
         return self.data_dir / "last-known"
 
     @property

@@ -3,5 +3,5 @@
 :mod:`hasys.resources.kind_registration` defines which resources can be drilled, :mod:`hasys.drill.clone` copies the
 directories, :mod:`hasys.drill.sandbox` builds the sandbox, and :mod:`hasys.drill.runner` runs the steps in it. The work
 is done in separate processes (see :mod:`hasys.drill.__main__`). The agent starts them from
-:mod:`hasys.reconciler.drills`, which coordinates the drill and discards everything afterwards.
+:mod:`hasys.reconciler.drills.coordinator`, which coordinates the drill and discards everything afterwards.
 """

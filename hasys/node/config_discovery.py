@@ -10,7 +10,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node import paths as node_paths
-from hasys.node.member_machine_verification import load_local_members
+from hasys.node.membership.machine_verification import load_local_members
 
 
 def load_local_config(path: Path | None = None) -> NodeConfig:

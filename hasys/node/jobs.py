@@ -25,7 +25,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.node_jobs import JobReport
 from hasys.node import systemd
-from hasys.node.remote_certificate import exchange_certificate
+from hasys.node.certificates.remote_renewal import exchange_certificate
 from hasys.node.shared_witness.registry import WORKER_VARIABLE
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, sync_directory

@@ -35,8 +35,8 @@ from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.linux import syscalls
 from hasys.model.coded_messages import encode_codes
 from hasys.model.errors import HasysError
-from hasys.node import invitations
-from hasys.node.invitations import MANAGER_SUFFIX, Invitation, InvitationList
+from hasys.node.membership import invitations
+from hasys.node.membership.invitations import MANAGER_SUFFIX, Invitation, InvitationList
 from hasys.util.files import lock_directory, read_text
 
 HANDSHAKE_TIMEOUT_SECONDS = 5.0
@@ -244,7 +244,7 @@ def _create_tls_context() -> tuple[ssl.SSLContext, bytes]:
     """
     from cryptography.hazmat.primitives.serialization import Encoding
 
-    from hasys.node.pki import CertificateAuthority
+    from hasys.node.certificates.pki import CertificateAuthority
 
     issued = CertificateAuthority.create("door", "door").issue_node_certificate("door", [])
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -294,7 +294,7 @@ async def serve(cluster_dir: Path, lock_fd: int, listeners: list[socket.socket])
 def main(argv: list[str]) -> None:
     """Run the join server with the arguments ``CLUSTER_DIR LOCK_FD SOCKET_FD...``.
 
-    The descriptors are opened by :mod:`hasys.node.join_server_launcher` and inherited from it.
+    The descriptors are opened by :mod:`hasys.node.membership.join_server_launcher` and inherited from it.
     """
     cluster_dir, lock_fd, *socket_fds = argv
     _close_inherited_fds({0, 1, 2, int(lock_fd), *map(int, socket_fds)})

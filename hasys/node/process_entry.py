@@ -35,15 +35,15 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
     RoleLock(config.run_dir, role).acquire()
     if role in _ROLES_NEEDING_ADDRESS:
         from hasys.model import key_generation  # It loads OpenSSL, which the supervisor does not need.
-        from hasys.node.member_machine_verification import wait_for_own_address
+        from hasys.node.membership.machine_verification import wait_for_own_address
 
         if config.replaced_marker.exists():
             raise ConfigRefused(key_generation.describe_replaced(config.name))
         wait_for_own_address(config)
     if role == ("store" if config.me.has_store else "agent"):
-        from hasys.node import certificate_renewal
+        from hasys.node.certificates import renewal
 
-        certificate_renewal.start_watcher(config, hasys_command(config, "cert", "keep"))
+        renewal.start_watcher(config, hasys_command(config, "cert", "keep"))
     try:
         run(config)
     except HasysError:

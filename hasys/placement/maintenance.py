@@ -1,7 +1,7 @@
 """Maintenance mode of a group or a node, in which hasys neither restarts nor moves anything by itself.
 
 The leader treats a group in maintenance mode as paused, and assigns no group to a node in maintenance mode. The agents
-do the rest (:mod:`hasys.reconciler.supervision`). Leases and fencing are not affected.
+do the rest (:mod:`hasys.reconciler.groups.supervision`). Leases and fencing are not affected.
 """
 
 from __future__ import annotations

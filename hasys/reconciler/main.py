@@ -33,38 +33,47 @@ from hasys.model.log_format import log_to_stderr
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.hasys_processes import list_own_processes
 from hasys.monitors.load_balancer_checks import BackendCheckFactory
-from hasys.reconciler import node_boot_hook, persistent_object_cache
-from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
-from hasys.reconciler.adoption_steps import AdoptionSteps
-from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.connection_hold_filter import HoldFilter, hold_table_name
-from hasys.reconciler.connection_holds import ConnectionHolds
+from hasys.reconciler.cluster import persistent_object_cache
+from hasys.reconciler.cluster.batched_report_sender import Reporter
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.persistent_object_cache import DiskCache
+from hasys.reconciler.cluster.quarantine_events import QuarantineReporter
+from hasys.reconciler.cluster.split_brain_record import SplitBrainRecorder
+from hasys.reconciler.cluster.store_client import StoreClient, merge_initial_listing
 from hasys.reconciler.connection_sync import wire as connection_wire
 from hasys.reconciler.connection_sync.service import ConnectionSync
-from hasys.reconciler.delegated_operations import CommandExecutor
-from hasys.reconciler.dns_targets import find_dns_target, find_netbios_address
-from hasys.reconciler.drill_scheduler import DrillScheduler
-from hasys.reconciler.drills import DrillCoordinator
-from hasys.reconciler.fact_reporter import FactReporter
-from hasys.reconciler.farm_lookup_for_address_drivers import find_farm
-from hasys.reconciler.fence_plan_builder import ref_of
-from hasys.reconciler.group_reconciler import GroupReconciler
-from hasys.reconciler.guard_connection import GuardConnection
-from hasys.reconciler.guard_report_forwarder import GuardReporter
-from hasys.reconciler.hasys_process_restarter import ProcessRestarter
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.membership_sender import StoreMembershipSender
-from hasys.reconciler.migration_tunnels import TunnelService
-from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
-from hasys.reconciler.node_boot_hook import run_common_start
-from hasys.reconciler.node_context import NodeContext
-from hasys.reconciler.output_filter_detection import OutputFilterDetector
-from hasys.reconciler.package_upgrades import PackageUpgrade
-from hasys.reconciler.persistent_object_cache import DiskCache
-from hasys.reconciler.policy_follower import PolicyFollower
+from hasys.reconciler.drills.coordinator import DrillCoordinator
+from hasys.reconciler.drills.scheduler import DrillScheduler
+from hasys.reconciler.groups.fence_plan_builder import ref_of
+from hasys.reconciler.groups.node_context import NodeContext
+from hasys.reconciler.groups.reconciler import GroupReconciler
+from hasys.reconciler.groups.role_follower import RoleDependencies, RoleFollower
+from hasys.reconciler.groups.supervision import SupervisionTracker
+from hasys.reconciler.guard.address_filter_registration import AddressRegistrar, NetworkWatcher
+from hasys.reconciler.guard.connection import GuardConnection
+from hasys.reconciler.guard.membership_sender import StoreMembershipSender
+from hasys.reconciler.guard.output_filter_detection import OutputFilterDetector
+from hasys.reconciler.guard.policy_follower import PolicyFollower
+from hasys.reconciler.guard.report_forwarder import GuardReporter
+from hasys.reconciler.guard.standby_groups_sender import StandbyGroupsSender
+from hasys.reconciler.host import boot_hook
+from hasys.reconciler.host.adoption_steps import AdoptionSteps
+from hasys.reconciler.host.boot_hook import run_common_start
+from hasys.reconciler.host.delegated_operations import CommandExecutor
+from hasys.reconciler.host.package_upgrades import PackageUpgrade
+from hasys.reconciler.host.post_failover_reboot import RebootHandler
+from hasys.reconciler.host.process_restarter import ProcessRestarter
+from hasys.reconciler.monitoring.fact_reporter import FactReporter
+from hasys.reconciler.monitoring.monitor_manager import MonitorDependencies, MonitorManager
+from hasys.reconciler.monitoring.standby_readiness import StandbyReadiness
+from hasys.reconciler.monitoring.volume_metrics import VolumeMetrics
+from hasys.reconciler.network.connection_hold_filter import HoldFilter, hold_table_name
+from hasys.reconciler.network.connection_holds import ConnectionHolds
+from hasys.reconciler.network.dns_targets import find_dns_target, find_netbios_address
+from hasys.reconciler.network.farm_lookup import find_farm
+from hasys.reconciler.network.migration_tunnels import TunnelService
+from hasys.reconciler.network.virtual_ip_index import AddressIndex
 from hasys.reconciler.pooler_environment import build_pooler_environment
-from hasys.reconciler.post_failover_reboot import RebootHandler
-from hasys.reconciler.quarantine_events import QuarantineReporter
 from hasys.reconciler.replicas import postgresql as postgres_replicas
 from hasys.reconciler.replicas.database_requests import handle_database_request
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
@@ -76,14 +85,6 @@ from hasys.reconciler.replicas.rebuild import rebuild_replicas
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.replicas.standalone_flag import DIRECTORIES, StandaloneFlag
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext
-from hasys.reconciler.role_follower import RoleDependencies, RoleFollower
-from hasys.reconciler.split_brain_record import SplitBrainRecorder
-from hasys.reconciler.standby_readiness import StandbyReadiness
-from hasys.reconciler.store_client import StoreClient, merge_initial_listing
-from hasys.reconciler.supervision import SupervisionTracker
-from hasys.reconciler.two_node_standby_groups_sender import StandbyGroupsSender
-from hasys.reconciler.virtual_ip_index import AddressIndex
-from hasys.reconciler.volume_metrics import VolumeMetrics
 from hasys.reconciler.work_queue import FORGET, WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, KEPT_DIR, Cgroup, node_cgroup_path
@@ -456,7 +457,7 @@ class Agent:
     async def _run_reboot(self, spec: NodeCommand) -> str:
         """Run the reboot command outside all fenced cgroups, so that the shutdown of hasys cannot interrupt it."""
         cgroup = Cgroup(self._base_cgroup.path / "common")
-        return await node_boot_hook.run_node_command(spec.command, spec.timeout, cgroup, self._outputs, "reboot")
+        return await boot_hook.run_node_command(spec.command, spec.timeout, cgroup, self._outputs, "reboot")
 
     async def start(self) -> None:
         """Start all components. The local addresses are read first, because the other components rely on them."""

@@ -29,8 +29,8 @@ from hasys.model.in_sync_set import NO_TIMELINE, RESYNCING
 from hasys.model.mount_table import PROCESSES_LINE
 from hasys.model.network_faults import LARGE_PACKETS_LOST, LostTraffic, PathFault
 from hasys.model.operation_requests import COMMAND_FILE_REASON
-from hasys.node import unit_files
-from hasys.node.shutdown_drain import DRAIN_REASON
+from hasys.node.installation import unit_files
+from hasys.node.supervision.shutdown_drain import DRAIN_REASON
 from hasys.placement.decision import Event
 from hasys.placement.operations import DRILL_COMMAND_PREFIX
 from hasys.resources.dns_name import dns_query_and_update_client

@@ -27,9 +27,9 @@ from hasys.model import drbd_status as model_drbd_status
 from hasys.model import mount_table
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import file_triggered_operation_runner
-from hasys.node.init_validation import parse_member
+from hasys.node.creation.init_validation import parse_member
 from hasys.node.telemetry.endpoint import MetricsEndpoint
-from hasys.reconciler.guard_report_forwarder import note_to_event
+from hasys.reconciler.guard.report_forwarder import note_to_event
 from hasys.resources import fence_agent
 from hasys.util.http_server import MAX_REQUEST_BYTES
 from hasys.v1 import api_pb2

@@ -35,7 +35,7 @@ from hasys.model import arp
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.timing import PROFILES
 from hasys.monitors import ping
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.store.backup_restore import Backup, decode_backup, encode_backup, prepare_restored_state
 from hasys.store.log import file_format

@@ -24,7 +24,7 @@ WALL_CLOCK_CALLS = {
 }
 ALLOWED_READERS = {
     "api/schema/protobuf_time_conversion.py": "timestamps of objects and events",
-    "reconciler/batched_report_sender.py": "timestamps of the agent's events",
+    "reconciler/cluster/batched_report_sender.py": "timestamps of the agent's events",
     "reconciler/replicas/directory/worker_supervisor.py": "display of when a replica stopped making progress",
     "directories/storage/ctime_watermark.py": "comparison with file ctimes, which the kernel takes from the same clock",
     "directories/worker/primary_role.py": "display of when a replica got in sync",
@@ -35,25 +35,25 @@ ALLOWED_READERS = {
     "lab/registry.py": "the age of a directory that a killed lab left behind",
     "cli/commands/cert.py": "the remaining validity of a certificate",
     "resources/virtual_ip/addresses.py": "display of when a foreign address appeared on the interface",
-    "node/certificate_renewal.py": "the renewal time of a certificate",
+    "node/certificates/renewal.py": "the renewal time of a certificate",
     "util/certificate_validity.py": "the validity of a certificate, and whether the clock is before its start",
     "resources/postgresql/certificate.py": "the validity period of a new certificate",
-    "node/pki.py": "the validity period of a new certificate",
+    "node/certificates/pki.py": "the validity period of a new certificate",
     "cli/commands/check.py": "the remaining validity of certificates",
     "cli/output/columns.py": "display of an object's age",
     "drill/clone.py": "whether a file has just changed, according to its timestamps",
-    "reconciler/drill_backups.py": "display of the age of the restored data",
+    "reconciler/drills/backups.py": "display of the age of the restored data",
     "resources/postgresql/restore/restorer.py": "whether the time that a user wants to restore has come yet",
-    "reconciler/drill_scheduler.py": "the scheduled times of drills",
+    "reconciler/drills/scheduler.py": "the scheduled times of drills",
     "directories/storage/local_replica.py": "the time of the last comparison; a clock jump only shifts the next one",
     "monitors/host_metrics.py": "display of a machine's clock",
     "node/doctor/audit_log.py": "the age of a record, which the audit log stamps with the wall clock",
     "node/doctor/confined_services.py": "the age of a denial, which the audit log stamps with the wall clock",
     "node/doctor/connectivity.py": "an initial sequence number that exceeds those of earlier runs",
     "node/join_server.py": "the time that a joining machine compares with its own, and log timestamps",
-    "node/join.py": "the clock skew between two machines, which affects certificates",
+    "node/membership/join.py": "the clock skew between two machines, which affects certificates",
     "cli/output/printing.py": "whether a displayed time is today",
-    "node/post_upgrade_process_restarter.py": (
+    "node/installation/upgrade_restart.py": (
         "turns of members that upgrade at once; safety depends only on the health checks"
     ),
     "comparison/examination.py": "whether a service's certificate has expired",
@@ -79,7 +79,7 @@ ALLOWED_READERS = {
     "store/etcd/raft_log_retirement.py": "the name of a retired log",
     "store/etcd/maintenance_warnings.py": "the remaining validity of a certificate",
     "util/quarantine.py": "the time and the name of an entry, for display",
-    "node/etcd_settings.py": "whether a certificate has expired",
+    "node/creation/etcd_settings.py": "whether a certificate has expired",
 }
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.node.pki import CertificateAuthority
+from hasys.node.certificates.pki import CertificateAuthority
 from hasys.store.log.connections import certificate_validity_advice, tls_context
 from hasys.util.certificate_validity import read_validity
 from tests.support.messages import starts_with_message
@@ -40,7 +40,7 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> None:
 
 def test_clock_before_own_certificate_does_not_lock_member_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # All certificates become valid in a year.
-    monkeypatch.setattr("hasys.node.pki._BACKDATE", datetime.timedelta(days=-365))
+    monkeypatch.setattr("hasys.node.certificates.pki._BACKDATE", datetime.timedelta(days=-365))
     issuer = CertificateAuthority.create("shop", "shop-1")
     server = tls_context(*write_tls_files(tmp_path / "w", issuer, "w"), server=True)
     client = tls_context(*write_tls_files(tmp_path / "n1", issuer, "n1"), server=False)
@@ -57,7 +57,7 @@ def test_slow_clock_at_cluster_creation_does_not_shorten_certificate_lifetime(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = time.time() + 3 * 365 * 86_400
-    monkeypatch.setattr("hasys.node.pki._current_time_lower_bound", lambda: now)
+    monkeypatch.setattr("hasys.node.certificates.pki._current_time_lower_bound", lambda: now)
     ca, certificate, _ = write_tls_files(tmp_path / "n1", CertificateAuthority.create("shop", "shop-1"), "n1")
     assert read_validity(certificate).not_after > now + 700 * 86_400
     assert read_validity(ca).not_after > now + 3600 * 86_400
@@ -68,7 +68,7 @@ def test_expired_certificate_is_rejected_when_clock_is_plausible(
 ) -> None:
     issuer = CertificateAuthority.create("shop", "shop-1")
     client = tls_context(*write_tls_files(tmp_path / "n1", issuer, "n1"), server=False)
-    monkeypatch.setattr("hasys.node.pki.LEAF_LIFETIME", datetime.timedelta(seconds=-1))
+    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(seconds=-1))
     server = tls_context(*write_tls_files(tmp_path / "n2", issuer, "n2"), server=True)
     with pytest.raises(ssl.SSLCertVerificationError, match="has expired"):
         handshake(server, client)
@@ -77,7 +77,7 @@ def test_expired_certificate_is_rejected_when_clock_is_plausible(
 def test_both_ends_describe_certificate_date_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     issuer = CertificateAuthority.create("shop", "shop-1")
     server = tls_context(*write_tls_files(tmp_path / "w", issuer, "w"), server=True)
-    monkeypatch.setattr("hasys.node.pki.LEAF_LIFETIME", datetime.timedelta(seconds=-1))
+    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(seconds=-1))
     client = tls_context(*write_tls_files(tmp_path / "n1", issuer, "n1"), server=False)
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client_end, server_end = (

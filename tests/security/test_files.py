@@ -13,7 +13,7 @@ from hasys.api.client import load_context
 from hasys.config.node_yaml_parser import load
 from hasys.guard.state_file import PersistentState, StateFile
 from hasys.model.errors import ConfigRefused
-from hasys.node.pki import CertificateAuthority
+from hasys.node.certificates.pki import CertificateAuthority
 from hasys.store.log.file_operations import LogDirectory
 from hasys.util.files import ensure_private_directory
 from tests.proofs import proves

@@ -22,9 +22,10 @@ from hasys.api.join import token as join_token
 from hasys.api.join.client import JoinHandler, JoinOffer, fetch_files
 from hasys.api.join.token import JoinToken
 from hasys.model.errors import HasysError, Refused, Unreached
-from hasys.node import invitations, join_server
-from hasys.node.cluster_config_directory_writer import write_cluster_directories
-from hasys.node.init_validation import parse_member, plan_cluster
+from hasys.node import join_server
+from hasys.node.creation.cluster_directory import write_cluster_directories
+from hasys.node.creation.init_validation import parse_member, plan_cluster
+from hasys.node.membership import invitations
 from tests.proofs import proves
 from tests.support.messages import pattern
 

@@ -170,9 +170,9 @@ def preload() -> None:
     import hasys.cli.commands.status
     import hasys.cli.main
     import hasys.guard.main
-    import hasys.node.certificate_renewal
-    import hasys.node.pki
-    import hasys.node.supervisor
+    import hasys.node.certificates.pki
+    import hasys.node.certificates.renewal
+    import hasys.node.supervision.supervisor
     import hasys.reconciler.main
     import hasys.store.main  # noqa: F401
 

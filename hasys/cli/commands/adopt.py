@@ -22,10 +22,10 @@ from hasys.importing.result import to_comment_text
 from hasys.model.adoption import PRODUCT_NAMES, AdoptionPhase
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
-from hasys.node.member_machine_verification import load_local_members
+from hasys.node.membership.machine_verification import load_local_members
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import adoption as workflow
 from hasys.workflows.module_node_commands import run_on_node
+from hasys.workflows.protection import adoption as workflow
 
 
 @click.command()

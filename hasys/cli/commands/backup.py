@@ -13,8 +13,8 @@ from hasys.cli.cluster_context_selection import context_option, current_cluster_
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
-from hasys.node.backup_encryption import encrypt, read_passphrase
-from hasys.node.backup_keys import KeyCollection, collect_keys
+from hasys.node.recovery.backup_encryption import encrypt, read_passphrase
+from hasys.node.recovery.backup_keys import KeyCollection, collect_keys
 from hasys.util.files import replace_file
 from hasys.v1.api_pb2 import BackupHeader
 

@@ -24,11 +24,7 @@ from hasys.config import DNS_LABEL, NodeConfig
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.node.certificate_renewal import find_local_ca, renew_and_report
-from hasys.node.cluster_config_directory_writer import write_client_dir
-from hasys.node.config_discovery import load_local_config
-from hasys.node.member_machine_verification import load_local_members
-from hasys.node.pki import (
+from hasys.node.certificates.pki import (
     CertificateAuthority,
     IssuedCertificate,
     common_name,
@@ -36,7 +32,11 @@ from hasys.node.pki import (
     organizational_unit,
     read_certificate,
 )
-from hasys.node.remote_certificate import renew_member_certificate
+from hasys.node.certificates.remote_renewal import renew_member_certificate
+from hasys.node.certificates.renewal import find_local_ca, renew_and_report
+from hasys.node.config_discovery import load_local_config
+from hasys.node.creation.cluster_directory import write_client_dir
+from hasys.node.membership.machine_verification import load_local_members
 from hasys.util import grpc_event_loop
 from hasys.util.certificate_validity import read_key_generation
 from hasys.util.files import read_text, replace_files
@@ -202,7 +202,7 @@ def fetch_ca(path: Path | None) -> None:
 
 def copy_ca_key(config: NodeConfig) -> None:
     """Copy the CA key to this member's machine and report its source. Raises ``HasysError``."""
-    from hasys.node import ca_distribution
+    from hasys.node.certificates import ca_distribution
 
     directory = config.path.parent.parent / "ca"
     if not (source := grpc_event_loop.run(ca_distribution.fetch_ca(config))):

@@ -8,7 +8,7 @@ import click
 
 from hasys.cli.output.printing import print_message
 from hasys.model.coded_messages import msg
-from hasys.node import replica_labels
+from hasys.node.recovery import replica_labels
 
 
 @click.command()

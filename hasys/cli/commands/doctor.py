@@ -43,7 +43,7 @@ from hasys.node.doctor.selinux import check_selinux
 from hasys.node.doctor.shared_witness import check_shared_witness
 from hasys.node.doctor.short_lease import check_short_lease
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
-from hasys.node.member_machine_verification import load_local_members
+from hasys.node.membership.machine_verification import load_local_members
 from hasys.node.shared_witness.registry import Registry
 from hasys.util.quarantine import Quarantine
 

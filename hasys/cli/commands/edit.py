@@ -23,9 +23,9 @@ from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, Refused
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.apply import apply_manifests, fetch_stored_objects
-from hasys.workflows.manifest_warnings import find_warnings
-from hasys.workflows.ocf_check import check_ocf_resources
+from hasys.workflows.manifests.apply import apply_manifests, fetch_stored_objects
+from hasys.workflows.manifests.ocf_check import check_ocf_resources
+from hasys.workflows.manifests.warnings import find_warnings
 
 _MAX_ATTEMPTS = 5
 """How often the write is tried. A status report between the last read and the write also makes it fail."""

@@ -27,8 +27,9 @@ from hasys.model.durations import UNITS, parse_nanoseconds
 from hasys.model.timing import PROFILES, format_seconds
 from hasys.node import paths as node_paths
 from hasys.node import systemd
-from hasys.node.arbiter_setting import ArbiterOptions, check_no_bucket_options
-from hasys.node.bootstrap import (
+from hasys.node.config_discovery import load_local_config
+from hasys.node.creation.arbiter_setting import ArbiterOptions, check_no_bucket_options
+from hasys.node.creation.bootstrap import (
     add_arbiter,
     check_ports_free,
     find_local_member,
@@ -36,13 +37,12 @@ from hasys.node.bootstrap import (
     require_local_member,
     start_service_and_invite_members,
 )
-from hasys.node.cluster_config_directory_writer import check_directories_absent, write_cluster_directories
-from hasys.node.config_discovery import load_local_config
+from hasys.node.creation.cluster_directory import check_directories_absent, write_cluster_directories
+from hasys.node.creation.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
+from hasys.node.creation.init_validation import ClusterPlan, assign_sites, check_dns_label, parse_member, plan_cluster
+from hasys.node.creation.router_check import find_default_router
 from hasys.node.doctor.host_checks import require_supported_machine
-from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
-from hasys.node.init_validation import ClusterPlan, assign_sites, check_dns_label, parse_member, plan_cluster
-from hasys.node.join_server_launcher import load_local_member
-from hasys.node.router_check import find_default_router
+from hasys.node.membership.join_server_launcher import load_local_member
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 
 _POLICY_NOTICES = {
@@ -307,7 +307,7 @@ def _parse_detection(interval: str | None, misses: int | None) -> Detection | No
 
 
 def _undo(cluster_dir: Path | None, yes: bool) -> None:
-    from hasys.node import init_undo
+    from hasys.node.creation import init_undo
 
     config = load_local_member(cluster_dir) if cluster_dir else load_local_config()
     init_undo.check_cluster_unused(config)

@@ -14,8 +14,7 @@ from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output_translation import echo, warn
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
-from hasys.node.shared_witness import installation, service
-from hasys.node.systemd_unit_installer import (
+from hasys.node.installation.systemd_unit_installer import (
     UNIT_DIR,
     CommandFileWatchConfig,
     install_service,
@@ -23,6 +22,7 @@ from hasys.node.systemd_unit_installer import (
     render_command_files_unit,
     render_units,
 )
+from hasys.node.shared_witness import installation, service
 
 
 @click.command()

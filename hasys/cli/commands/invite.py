@@ -12,7 +12,7 @@ from hasys.cli.commands.member import recreate_member_dir
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json
-from hasys.node.join_server_launcher import invite_members
+from hasys.node.membership.join_server_launcher import invite_members
 
 
 @click.command()

@@ -14,16 +14,17 @@ from hasys.config.arbiter import DISK
 from hasys.guard.arbiter_storage import StorageSlot
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.node import systemd, systemd_unit_installer
-from hasys.node.certificate_renewal import find_local_ca
+from hasys.node import systemd
+from hasys.node.certificates.renewal import find_local_ca
 from hasys.node.doctor.arbiter import check_sharing, lock_lifetime_of, probe_storage
 from hasys.node.doctor.host_checks import BAD, GOOD, require_supported_machine
 from hasys.node.doctor.router import check_configured_router
-from hasys.node.join import JoinAttempt
-from hasys.node.post_join_cluster_summary import describe_member, wait_for_cluster
+from hasys.node.installation import systemd_unit_installer
+from hasys.node.installation.systemd_unit_installer import install_service
+from hasys.node.membership.join import JoinAttempt
+from hasys.node.membership.join_summary import describe_member, wait_for_cluster
 from hasys.node.shared_witness import installation
 from hasys.node.shared_witness.registry import Registry
-from hasys.node.systemd_unit_installer import install_service
 from hasys.util import grpc_event_loop
 
 
@@ -91,7 +92,7 @@ def _report_arbiter_sharing(config: NodeConfig) -> None:
 
 def _copy_ca_key(config: NodeConfig, inviter: str) -> None:
     """Copy the CA key from the member with the address ``inviter``. A failure does not prevent the join."""
-    from hasys.node.ca_distribution import fetch_ca
+    from hasys.node.certificates.ca_distribution import fetch_ca
 
     try:
         source = grpc_event_loop.run(

@@ -9,7 +9,7 @@ import click
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.node.config_discovery import load_local_config
-from hasys.node.leave import check_quarantine_empty, leave_cluster
+from hasys.node.membership.leave import check_quarantine_empty, leave_cluster
 
 
 @click.command()

@@ -33,11 +33,11 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, NotFound, Refused
-from hasys.node.cluster_config_directory_writer import write_client_dir
-from hasys.node.init_validation import api_endpoints
-from hasys.node.invitations import MANAGER_SUFFIX
-from hasys.node.join_server_launcher import invite_members
-from hasys.node.pki import CertificateAuthority, fingerprint
+from hasys.node.certificates.pki import CertificateAuthority, fingerprint
+from hasys.node.creation.cluster_directory import write_client_dir
+from hasys.node.creation.init_validation import api_endpoints
+from hasys.node.membership.invitations import MANAGER_SUFFIX
+from hasys.node.membership.join_server_launcher import invite_members
 from hasys.util.staged_directory import staged_settings_directory
 from hasys.workflows.manager_enrollment import administrators_access, manager_object
 

@@ -13,8 +13,8 @@ from hasys.cli.manager_rights import CEILING_CHOICE, YES_OPTION
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import msg
-from hasys.node.manager_systemd_units import SandboxedService
-from hasys.node.windows_services import WindowsService
+from hasys.node.installation.manager_systemd_units import SandboxedService
+from hasys.node.installation.windows_services import WindowsService
 from hasys.portable import IS_WINDOWS, needs_linux
 
 MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: web interface")

@@ -25,9 +25,9 @@ from hasys.model.manager_protection import DATA_DIRECTORY, MANAGER_UNIT, Manager
 from hasys.node.protection import inspection, manager_steps
 from hasys.node.protection.address import complete_address, list_local_addresses
 from hasys.node.protection.manager_inspection import inspect_manager
-from hasys.workflows import manager_protection as steps
-from hasys.workflows import protect as workflow
-from hasys.workflows.unprotect import plan_unprotect
+from hasys.workflows.protection import manager_protection as steps
+from hasys.workflows.protection import protect as workflow
+from hasys.workflows.protection.unprotect import plan_unprotect
 
 _HOSTNAME = re.compile(r"(?=.{1,253}$)([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-z]([a-z0-9-]{0,61}[a-z0-9])?")
 

@@ -28,24 +28,24 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, Unavailable
-from hasys.node import invitations
 from hasys.node import paths as node_paths
-from hasys.node.init_validation import check_dns_label, parse_member
+from hasys.node.creation.init_validation import check_dns_label, parse_member
 from hasys.node.join_server import remove_member_dir
-from hasys.node.join_server_launcher import invite_members, load_local_member
-from hasys.node.member_machine_verification import load_local_members
-from hasys.node.new_member import NewMember, create_member_dir
-from hasys.node.peer_replacement import has_third_voter
-from hasys.node.post_join_cluster_summary import describe_groups_without_node, probe_raft_port
+from hasys.node.membership import invitations
+from hasys.node.membership.join_server_launcher import invite_members, load_local_member
+from hasys.node.membership.join_summary import describe_groups_without_node, probe_raft_port
+from hasys.node.membership.machine_verification import load_local_members
+from hasys.node.membership.new_member import NewMember, create_member_dir
+from hasys.node.membership.peer_replacement import has_third_voter
 from hasys.util import grpc_event_loop
 from hasys.util.files import lock_directory
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.group_nodes import list_groups, list_groups_of_node, load_group, node_names
-from hasys.workflows.member_replacement import include_node, replace_member
-from hasys.workflows.members import add_member, check_no_group_stranded, remove_from_groups
-from hasys.workflows.policy_changes import describe_policy, wait_for_policy_change
+from hasys.workflows.membership.group_nodes import list_groups, list_groups_of_node, load_group, node_names
+from hasys.workflows.membership.members import add_member, check_no_group_stranded, remove_from_groups
+from hasys.workflows.membership.policy_changes import describe_policy, wait_for_policy_change
+from hasys.workflows.membership.replacement import include_node, replace_member
 
 _ROLES = ("Voter", "Witness", "Observer")
 _CA_OPTION = click.option(
@@ -111,8 +111,8 @@ def here(output: str) -> None:
 
     The command does not contact any server.
     """
-    from hasys.node.join import JoinMarker
-    from hasys.node.supervised_process_specs import member_roles
+    from hasys.node.membership.join import JoinMarker
+    from hasys.node.supervision.process_specs import member_roles
 
     rows = []
     for config in load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml")):

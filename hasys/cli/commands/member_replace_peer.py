@@ -15,11 +15,11 @@ from hasys.config import NodeConfig
 from hasys.config.replacement_request import REQUEST_FILE
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, TimedOut
-from hasys.node import peer_replacement
-from hasys.node.new_member import NewMember
-from hasys.node.peer_replacement import ReplacementPlan
+from hasys.node.membership import peer_replacement
+from hasys.node.membership.new_member import NewMember
+from hasys.node.membership.peer_replacement import ReplacementPlan
 from hasys.util import grpc_event_loop
-from hasys.workflows.member_replacement import POLL_SECONDS, finish_reinstallation
+from hasys.workflows.membership.replacement import POLL_SECONDS, finish_reinstallation
 
 
 def replace_peer(

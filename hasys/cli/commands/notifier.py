@@ -15,7 +15,7 @@ from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import log_to_stderr
-from hasys.node.manager_systemd_units import SandboxedService
+from hasys.node.installation.manager_systemd_units import SandboxedService
 
 NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
 _MANAGER_DATA_OPTION = click.option(

@@ -414,7 +414,7 @@ def _execute_or_override_quorum(spec: pb.OperationSpec, timeout: float, *, yes: 
         if _is_dry_run():
             raise
         from hasys.cli.commands.quorum_override import override_quorum
-        from hasys.node.quorum_override import OverrideRequest
+        from hasys.node.recovery.quorum_override import OverrideRequest
 
         active = spec.role != "standby"
         request = OverrideRequest(spec.group, spec.node, active, spec.reason, yes, timeout, spec.accept_loss)

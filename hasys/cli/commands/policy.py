@@ -26,15 +26,15 @@ from hasys.config.policy_mode import Mode
 from hasys.guard.arbiter_disk import ArbiterSlot, DiskRoundRunner
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.node.arbiter_setting import ArbiterOptions, check_no_bucket_options, prepare_arbiter
+from hasys.node.creation.arbiter_setting import ArbiterOptions, check_no_bucket_options, prepare_arbiter
+from hasys.node.creation.router_check import find_default_router
 from hasys.node.doctor.arbiter import call_with_timeout, lock_lifetime_of
-from hasys.node.member_machine_verification import load_local_members
-from hasys.node.router_check import find_default_router
+from hasys.node.membership.machine_verification import load_local_members
 from hasys.store import sealed_arbiter_files
 from hasys.store.policy_record_conversion import mode_message, policy_record_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.policy_changes import describe_policy, wait_for_policy_change
+from hasys.workflows.membership.policy_changes import describe_policy, wait_for_policy_change
 
 _TIMEOUT_OPTION = timeout_option("1m", "for the change. It continues after a timeout")
 

@@ -14,7 +14,7 @@ from hasys.cli.lazy_group import PartlyLazyGroup
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.config.node_yaml_parser import load
 from hasys.node.process_entry import run_core_role, run_role
-from hasys.node.supervised_process_specs import supervise_node, supervise_witness
+from hasys.node.supervision.process_specs import supervise_node, supervise_witness
 
 _CONFIG_OPTION = click.option(
     "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE",
@@ -141,7 +141,7 @@ def witness_run(path: Path) -> int:
 @_CONFIG_OPTION
 def node_hand_over(path: Path) -> None:
     """Move this node's groups to other nodes before it stops. 'hasys node run' and systemd run this command."""
-    from hasys.node.shutdown_drain import hand_over
+    from hasys.node.supervision.shutdown_drain import hand_over
 
     hand_over(load(path), lambda line: click.echo(line, err=True))
 
@@ -191,7 +191,7 @@ def store_hold(path: Path, file: Path) -> None:
     migrate the state to or from etcd. See 'hasys docs etcd'.
     """
     from hasys.cli.output_translation import echo
-    from hasys.node.store_stop_for_migration import stop_store_and_hold_lock
+    from hasys.node.supervision.store_stop_for_migration import stop_store_and_hold_lock
 
     stop_event = threading.Event()
     for signum in (signal.SIGTERM, signal.SIGINT):

@@ -21,7 +21,7 @@ from hasys.cli.output.printing import output_option, print_json, print_message, 
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
-from hasys.node.quarantine_access import export_entry, expose_entry_data_path, open_quarantine_index
+from hasys.node.recovery.quarantine_access import export_entry, expose_entry_data_path, open_quarantine_index
 from hasys.util.quarantine import QuarantineEntry, disk_usage
 
 COMPLETE, INCOMPLETE, MISSING = "Complete", "Incomplete", "Missing"

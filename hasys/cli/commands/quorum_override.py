@@ -21,7 +21,12 @@ from hasys.config import NodeConfig
 from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, Unreached
-from hasys.node.quorum_override import OverrideRequest, guard_socket_path, load_guard_config, send_override_request
+from hasys.node.recovery.quorum_override import (
+    OverrideRequest,
+    guard_socket_path,
+    load_guard_config,
+    send_override_request,
+)
 
 
 def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:

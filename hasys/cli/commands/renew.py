@@ -11,10 +11,10 @@ import click
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import msg
-from hasys.node import post_upgrade_process_restarter
+from hasys.node.installation import upgrade_restart
+from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.node.shared_witness import installation, service
 from hasys.node.shared_witness.registry import Registry
-from hasys.node.systemd_unit_installer import UNIT_DIR
 
 
 @click.command()
@@ -40,21 +40,21 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
 
     'hasys upgrade' is the same as 'hasys renew --needed'. To renew certificates, use 'hasys cert renew'.
     """
-    members = post_upgrade_process_restarter.find_installed_members(unit_dir, warn)
+    members = upgrade_restart.find_installed_members(unit_dir, warn)
     if remove:
-        post_upgrade_process_restarter.remove_all_services(unit_dir, members, echo)
+        upgrade_restart.remove_all_services(unit_dir, members, echo)
         return
     is_shared_witness = service.is_installed(unit_dir)
     if for_level is not None:
         shared = Registry().configs().values() if is_shared_witness else ()
         for config in (*(member.config for member in members), *shared):
-            post_upgrade_process_restarter.check_level_supported(for_level, config)
+            upgrade_restart.check_level_supported(for_level, config)
         return
     with redirect_stdout(sys.stderr) if output == "json" else nullcontext():
         if not members and not is_shared_witness:
             _print_installation_advice(unit_dir)
         replaced = {
-            member.config.name: post_upgrade_process_restarter.restart_member_after_upgrade(
+            member.config.name: upgrade_restart.restart_member_after_upgrade(
                 member, unit_dir, echo, warn, needed=needed, dry_run=dry_run
             )
             for member in members
@@ -99,7 +99,7 @@ def _print_installation_advice(unit_dir: Path) -> None:
             path=sys.executable,
         )
     )
-    for path in post_upgrade_process_restarter.configs_of_other_installations(unit_dir):
+    for path in upgrade_restart.configs_of_other_installations(unit_dir):
         echo(
             msg(
                 "cli_renew.switch_installation",
@@ -107,7 +107,7 @@ def _print_installation_advice(unit_dir: Path) -> None:
                 path=path,
             )
         )
-    for idle_path in post_upgrade_process_restarter.configs_without_service(unit_dir):
+    for idle_path in upgrade_restart.configs_without_service(unit_dir):
         echo(
             msg(
                 "cli_renew.start_existing_node",

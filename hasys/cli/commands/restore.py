@@ -14,10 +14,10 @@ from hasys.cli.output_translation import echo, translate, warn
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.backup_encryption import decrypt
+from hasys.node.recovery.backup_encryption import decrypt
 
 if TYPE_CHECKING:  # The store is slow to import.
-    from hasys.node.cluster_restore import RestorePlan
+    from hasys.node.recovery.cluster_restore import RestorePlan
     from hasys.store.backup_restore import Backup
 
 
@@ -77,8 +77,8 @@ def restore(
         return
     if path is None and home is None and os.geteuid() != 0:
         raise Refused(msg("cli_restore.root_required", "only root can restore a member; run this command with sudo"))
-    from hasys.node import cluster_restore, running_cluster_restore
     from hasys.node.config_discovery import load_local_config
+    from hasys.node.recovery import cluster_restore, running_cluster_restore
 
     try:
         if rejoin and after:

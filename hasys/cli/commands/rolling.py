@@ -16,8 +16,8 @@ from hasys.cli.name_completion import NODE
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
-from hasys.node import rolling_resume_unit
-from hasys.node.member_machine_verification import filter_local_addresses
+from hasys.node.installation import rolling_resume_unit
+from hasys.node.membership.machine_verification import filter_local_addresses
 from hasys.util.rolling_plan import PlanFile, RollingPlan, RunInProgress
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.rolling import plan as plans

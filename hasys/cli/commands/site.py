@@ -16,14 +16,14 @@ from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg
 from hasys.model.timing import format_seconds
-from hasys.node.site_takeover import execute_takeover, load_recovering_member, plan_takeover
-from hasys.workflows.site_recovery import (
+from hasys.node.recovery.site_takeover import execute_takeover, load_recovering_member, plan_takeover
+from hasys.workflows.sites.recovery import (
     check_takeover_allowed,
     find_yielding_site,
     run_with_client_for_servers,
     surviving_servers_if_behind,
 )
-from hasys.workflows.site_switchover import (
+from hasys.workflows.sites.switchover import (
     FIRST_SITE_LABEL,
     advance_generation,
     serving_groups,

@@ -17,7 +17,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.site_switchover import FIRST_SITE_LABEL
+from hasys.workflows.sites.switchover import FIRST_SITE_LABEL
 
 PAGE_COLUMNS = 78
 _MAX_SERVICES = 8

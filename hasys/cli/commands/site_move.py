@@ -13,7 +13,7 @@ from hasys.cli.difference_warnings import format_warning
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import concat, msg
 from hasys.model.timing import format_seconds
-from hasys.workflows.site_switchover import (
+from hasys.workflows.sites.switchover import (
     FIRST_SITE_LABEL,
     STOP_TIMEOUT_SECONDS,
     SiteSwitchoverPlan,

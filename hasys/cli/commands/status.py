@@ -63,7 +63,7 @@ def _require_group(status: api.StatusResponse, group: str) -> api.StatusResponse
 async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
     current = _require_group(await cluster.status(group), group)
     if not current.cluster.quorum:
-        from hasys.node.quorum_override import merge_local_guard_status
+        from hasys.node.recovery.quorum_override import merge_local_guard_status
 
         await merge_local_guard_status(current, group)
     if output == "json":

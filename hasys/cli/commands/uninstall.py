@@ -11,8 +11,8 @@ from hasys.cli.commands.install import install
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.node.config_discovery import load_local_config
-from hasys.node.leave import was_removed
-from hasys.node.systemd_unit_installer import UNIT_DIR
+from hasys.node.installation.systemd_unit_installer import UNIT_DIR
+from hasys.node.membership.leave import was_removed
 
 
 @click.command()

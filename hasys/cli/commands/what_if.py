@@ -22,7 +22,7 @@ from hasys.model.errors import Refused
 from hasys.model.two_node_assumptions import assumption_of, describe_assumption
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.site_switchover import FIRST_SITE_LABEL
+from hasys.workflows.sites.switchover import FIRST_SITE_LABEL
 
 _COLUMNS = ("GROUP", "NOW", "THEN", "EXPECTED", "AT MOST", "REASON")
 """EXPECTED and AT MOST are durations of the outage."""

@@ -11,9 +11,9 @@ from hasys.cli.output_translation import echo, warn
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.node import paths as node_paths
-from hasys.node.join import JoinAttempt
-from hasys.node.post_join_cluster_summary import describe_member, wait_for_cluster
-from hasys.node.windows_services import WindowsService, require_administrator
+from hasys.node.installation.windows_services import WindowsService, require_administrator
+from hasys.node.membership.join import JoinAttempt
+from hasys.node.membership.join_summary import describe_member, wait_for_cluster
 from hasys.util.files import ensure_private_directory
 
 

@@ -10,8 +10,8 @@ from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
-from hasys.node import systemd_unit_installer
-from hasys.node.leave import leave_cluster
+from hasys.node.installation import systemd_unit_installer
+from hasys.node.membership.leave import leave_cluster
 from hasys.node.shared_witness import installation, service
 from hasys.node.shared_witness.registry import Registry
 

@@ -12,10 +12,10 @@ from hasys.linux import procfs
 from hasys.model.errors import HasysError, Refused
 from hasys.model.farm_names import is_instance
 from hasys.model.placement_records import Phase
-from hasys.node import database_override
-from hasys.node.quorum_override import fetch_overridden_groups, merge_local_guard_status
-from hasys.node.supervised_process_specs import member_roles
-from hasys.reconciler import persistent_object_cache
+from hasys.node.recovery import database_override
+from hasys.node.recovery.quorum_override import fetch_overridden_groups, merge_local_guard_status
+from hasys.node.supervision.process_specs import member_roles
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api

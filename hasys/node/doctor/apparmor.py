@@ -17,7 +17,7 @@ from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import msg
 from hasys.node.doctor.confined_services import RECENT_HOURS, ProtectedGroup, protected_groups, recent_denials
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 
 APPARMORFS = Path("/sys/kernel/security/apparmor")
 _FILE_CLASS = b"\x02"

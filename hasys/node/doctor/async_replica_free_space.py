@@ -9,7 +9,7 @@ from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.v1 import objects_pb2 as pb
 
 MIN_BATCH_FRACTION = 0.1

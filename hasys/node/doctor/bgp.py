@@ -13,7 +13,7 @@ from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.monitors.bgp_daemons import ip_version, query_daemon
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.spec_defaults import address_of
 
 

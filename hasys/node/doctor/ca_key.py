@@ -5,8 +5,8 @@ from __future__ import annotations
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.node.ca_distribution import CaSurvey, survey_servers
-from hasys.node.certificate_renewal import find_local_ca
+from hasys.node.certificates.ca_distribution import CaSurvey, survey_servers
+from hasys.node.certificates.renewal import find_local_ca
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 from hasys.util import grpc_event_loop
 

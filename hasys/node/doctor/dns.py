@@ -9,7 +9,7 @@ import anyio
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.dns_name.driver import preflight_error
 from hasys.resources.netbios_name.client import check_server
 from hasys.v1 import objects_pb2 as pb

@@ -8,7 +8,7 @@ from hasys.config import NodeConfig
 from hasys.model.adoption import NODES_COMPARED_SETTING, AdoptionPhase
 from hasys.model.coded_messages import msg
 from hasys.node.doctor.host_checks import WARN, Finding
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -14,7 +14,7 @@ from hasys.ocf.agents import load_metadata
 from hasys.ocf.metadata import AgentError, Metadata
 from hasys.ocf.parameters import check_parameters, find_warnings, unique_values
 from hasys.ocf.secrets import read_secret_file
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -11,7 +11,7 @@ from hasys.config import NodeConfig
 from hasys.linux.procfs import read_value
 from hasys.model.errors import HasysError
 from hasys.node.volumes.host_drbd_inspection import DRBD_CONFIG_DIR
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.postgresql import local_instance_discovery
 from hasys.v1 import objects_pb2 as pb
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
+from hasys.node.creation.router_check import RouterNotTested, check_router
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
-from hasys.node.router_check import RouterNotTested, check_router
 
 _CHECK = "router"
 

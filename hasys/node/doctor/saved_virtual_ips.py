@@ -16,7 +16,7 @@ from hasys.config import NodeConfig
 from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import msg
 from hasys.node.doctor.host_checks import WARN, Finding
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.resources.spec_defaults import address_of
 
 CHECK = "network profile"

@@ -17,10 +17,10 @@ from hasys.directories.fuse import mount
 from hasys.linux import selinux
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node import replica_labels
 from hasys.node.doctor.confined_services import RECENT_HOURS, ProtectedGroup, protected_groups, recent_denials
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
-from hasys.reconciler import persistent_object_cache
+from hasys.node.recovery import replica_labels
+from hasys.reconciler.cluster import persistent_object_cache
 
 MODULE_FILE = "share/selinux/packages/hasys.cil"
 """The policy module, relative to the prefix of the installation."""

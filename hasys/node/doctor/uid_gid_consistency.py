@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import join_texts, msg
 from hasys.node.doctor.host_checks import BAD, GOOD, Finding
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 
 
 def check_file_owners(config: NodeConfig) -> Finding | None:

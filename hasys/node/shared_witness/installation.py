@@ -9,8 +9,9 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, TimedOut
-from hasys.node import post_upgrade_process_restarter as restarter
-from hasys.node import systemd, systemd_unit_installer
+from hasys.node import systemd
+from hasys.node.installation import systemd_unit_installer
+from hasys.node.installation import upgrade_restart as restarter
 from hasys.node.shared_witness import registry as states
 from hasys.node.shared_witness import service
 from hasys.node.shared_witness.registry import Registry, explain_unshareable, tcp_endpoints

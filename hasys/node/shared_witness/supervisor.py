@@ -29,8 +29,8 @@ from hasys.linux.sd_notify import STOPPING, Notifier
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.log_format import log_to_stderr
-from hasys.node import certificate_renewal
-from hasys.node.member_machine_verification import describe_wrong_machine, filter_local_addresses
+from hasys.node.certificates import renewal
+from hasys.node.membership.machine_verification import describe_wrong_machine, filter_local_addresses
 from hasys.node.process_entry import hasys_command
 from hasys.node.shared_witness import channel, registry
 from hasys.node.shared_witness.dispatcher import Destination, Dispatcher
@@ -345,9 +345,9 @@ class Supervisor:
     async def _keep_certificates(self) -> None:
         """Renew each member's certificate or report its expiry, as the process of a separate witness does."""
         while True:
-            await asyncio.sleep(certificate_renewal.RETRY_SECONDS)
+            await asyncio.sleep(renewal.RETRY_SECONDS)
             for config in [cluster.config for cluster in self._clusters.values() if cluster.config is not None]:
-                await asyncio.to_thread(certificate_renewal.run_if_due, config, hasys_command(config, "cert", "keep"))
+                await asyncio.to_thread(renewal.run_if_due, config, hasys_command(config, "cert", "keep"))
 
 
 def is_hung(missed_reports: float, missed_by_neighbors: Iterable[float]) -> bool:

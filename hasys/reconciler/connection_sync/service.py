@@ -14,13 +14,13 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import is_instance
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.connection_sync.kernel import Kernel
 from hasys.reconciler.connection_sync.receiver import ListReceiver
 from hasys.reconciler.connection_sync.scanner import ConnectionList, ConnectionScanner
 from hasys.reconciler.connection_sync.sender import ListSender, Route
 from hasys.reconciler.connection_sync.tickler import Tickler
 from hasys.reconciler.connection_sync.wire import Credentials, Frame, Operation
-from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.virtual_ip.connections import Connection, family_of, pack_address
 from hasys.v1 import monitors_pb2 as mpb

@@ -11,11 +11,11 @@ from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.model.placement_records import NodeState
-from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.fence_plan_builder import ref_of
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.store_client import StoreClient, set_reported_prose
-from hasys.reconciler.supervision import is_in_maintenance
+from hasys.reconciler.cluster.batched_report_sender import Reporter
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import StoreClient, set_reported_prose
+from hasys.reconciler.groups.fence_plan_builder import ref_of
+from hasys.reconciler.groups.supervision import is_in_maintenance
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles

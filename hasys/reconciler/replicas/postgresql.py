@@ -30,15 +30,15 @@ from hasys.model.errors import HasysError, Refused
 from hasys.model.major_version_change import VersionChangeRequest
 from hasys.model.placement_records import NodeState
 from hasys.model.replica_rebuild import no_other_primary_message, with_rebuild_advice
-from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.fence_plan_builder import ref_of
-from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.batched_report_sender import Reporter
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import StoreClient, set_reported_prose
+from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.directory.message_conversion import find_async_nodes
 from hasys.reconciler.replicas.major_upgrade import MajorUpgradeSteps
 from hasys.reconciler.replicas.patroni_checks import PatroniChecksSupervisor
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext, TwoNodeRecordKeeper
-from hasys.reconciler.store_client import StoreClient, set_reported_prose
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, HUNG_AFTER_SECONDS, REPLICAS_DIR, Cgroup
 from hasys.resources.application.output_files import OutputFiles

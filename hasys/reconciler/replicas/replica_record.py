@@ -9,8 +9,8 @@ from hasys.api.schema.kinds import Ref
 from hasys.model.database_replica_record import Change, ReplicaRecord
 from hasys.model.errors import Refused
 from hasys.model.major_version_change import VersionChangeRequest
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.store_client import StoreClient
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import StoreClient
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore
 from hasys.store.record_conversion import replica_record_of
 from hasys.v1 import api_pb2

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import anyio
 
-from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.v1 import objects_pb2 as pb
 
 DIRECTORIES = ""

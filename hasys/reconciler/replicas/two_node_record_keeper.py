@@ -30,7 +30,7 @@ from hasys.model.two_node_replica_record import (
     skip_timeline_of_other_node,
     take_by_override,
 )
-from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas import standalone_flag, two_node_record_file
 from hasys.store.record_conversion import replica_record_message, replica_record_of
 from hasys.v1 import api_pb2

@@ -26,8 +26,8 @@ from hasys.model.drbd_volume_config import (
 )
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.new_group_node_selection import eligible_nodes
 from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.protection.node_selection import eligible_nodes
 from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, list_volumes, run_remote_step
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.drbd_status import PRIMARY, UP_TO_DATE
 from hasys.model.drbd_volume_config import format_size, from_json
 from hasys.model.errors import NotFound, Refused
-from hasys.workflows.new_group_node_selection import eligible_nodes
 from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.protection.node_selection import eligible_nodes
 from hasys.workflows.volumes.remote_steps import (
     MAX_STEP_SECONDS,
     VolumeInfo,

@@ -18,7 +18,7 @@ import pytest
 from hasys.lab.cluster import group_of
 from hasys.lab.shell import until
 from hasys.linux.priority import NICE
-from hasys.reconciler.monitor_manager import METRICS_INTERVAL_SECONDS
+from hasys.reconciler.monitoring.monitor_manager import METRICS_INTERVAL_SECONDS
 from tests.proofs import proves
 from tests.support.lab.environment import (
     GROUP,

@@ -13,7 +13,7 @@ import pytest
 from hasys.lab.cluster import CommandFailed, address_manifest, application_manifest, group_manifest, group_of, runs
 from hasys.lab.instruments import Probe, Watch
 from hasys.lab.shell import until
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from tests.proofs import proves
 from tests.support.lab.environment import GROUP, PORT, VIP, WEB_SERVER, lab_or_skip, pause
 from tests.support.lab.instrumented import Cluster, Lab

@@ -130,7 +130,7 @@ def test_removed_node_logs_removal_once_keeps_running_and_shows_it_in_status(lab
     removed = cluster.machine("n2")
     agents = removed.processes("agent")
     cluster.hasys("member", "remove", "n2")
-    log_line = "hasys.reconciler.store_client: n2 is no longer a member of the cluster; stop hasys on this node"
+    log_line = "hasys.reconciler.cluster.store_client: n2 is no longer a member of the cluster; stop hasys on this node"
     until(lambda: log_line in removed.log.read_text(), 15, "its agent to say so")
 
     settings = cluster.client_settings

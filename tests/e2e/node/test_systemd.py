@@ -40,7 +40,7 @@ UNIT_OVERRIDE = "[Service]\nRestart=always\nSlice=other.slice\n"
 FAKE_DBUS_UNIT = f"[Service]\nExecStart=/bin/sleep 47184\nExecStopPost=/bin/sh -c 'ip -o addr | grep -c {VIP}/ >>%s'\n"
 """A fake D-Bus service, which records whether the group's address is still present when the service stops."""
 REPLACE_GUARD_SCRIPT = (
-    "import sys; from hasys.node import post_upgrade_process_restarter as upgrade; "
+    "import sys; from hasys.node.installation import upgrade_restart as upgrade; "
     "upgrade.restart_role(upgrade.load(sys.argv[1]), 'guard')"
 )
 UNIT_MANIFEST = f"""---

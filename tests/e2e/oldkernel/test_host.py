@@ -12,7 +12,7 @@ import pytest
 from hasys.lab.shell import run
 from hasys.manager.certificate import ensure_certificate
 from hasys.model.manager_protection import SETTINGS_FILE, ManagerProtection
-from hasys.node.manager_systemd_units import SandboxedService
+from hasys.node.installation.manager_systemd_units import SandboxedService
 from hasys.node.protection.manager_steps import _render_standby_unit
 from hasys.util import dataclass_json
 from tests import ROOT

@@ -21,7 +21,7 @@ from tests.support.messages import has_message
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
 
 RESTART_GUARD = (
-    "import sys; from hasys.node import post_upgrade_process_restarter as upgrade; "
+    "import sys; from hasys.node.installation import upgrade_restart as upgrade; "
     "upgrade.restart_role(upgrade.load(sys.argv[1]), 'guard')"
 )
 TTL_SECONDS = 3.0

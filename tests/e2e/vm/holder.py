@@ -17,7 +17,7 @@ from hasys.config import WatchdogConfig
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.watchdog import WatchdogCallbacks, WatchdogManager
 from hasys.linux.sd_notify import READY, Notifier, inherited_fds
-from hasys.node.supervisor import RoleSpec, Supervisor, SupervisorConfig
+from hasys.node.supervision.supervisor import RoleSpec, Supervisor, SupervisorConfig
 
 WATCHDOG_SECONDS = int(os.environ.get("HASYS_VM_WATCHDOG", "30"))
 """The watchdog timeout. It spans several incarnations of the guard even under emulation; raise it on a busy host."""

@@ -15,7 +15,7 @@ import pytest
 from hasys.api.client import retry
 from hasys.api.client.tls import MAX_CONNECTION_AGE_MS, SERVER_OPTIONS
 from hasys.api.server import forwarding, grpc_server, resources_service
-from hasys.reconciler.store_client import AgentReport, StoreClient
+from hasys.reconciler.cluster.store_client import AgentReport, StoreClient
 from hasys.store import node_watches
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse

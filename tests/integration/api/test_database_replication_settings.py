@@ -8,7 +8,7 @@ from hasys.api.schema.postgresql_replication import keep_replication_settings
 from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.errors import Refused, TimedOut
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.postgresql_replication import ReplicationChange, change_replication
+from hasys.workflows.postgresql.replication import ReplicationChange, change_replication
 from tests.support.messages import pattern
 from tests.support.store.builders import group
 

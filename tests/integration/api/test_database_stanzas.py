@@ -4,8 +4,8 @@ import pytest
 
 from hasys.model.cluster_level import POSTGRESQL_COPIES
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.postgresql_backup import turn_off_backups
-from hasys.workflows.postgresql_lookup import find_database
+from hasys.workflows.postgresql.backup import turn_off_backups
+from hasys.workflows.postgresql.lookup import find_database
 from tests.support.store.builders import group
 
 pytestmark = pytest.mark.anyio

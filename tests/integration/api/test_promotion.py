@@ -8,7 +8,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import load
 from hasys.api.schema.promotion import MAX_ATTRIBUTES
 from hasys.model.errors import HasysError, Refused
-from hasys.reconciler.store_client import AgentReport, StoreClient
+from hasys.reconciler.cluster.store_client import AgentReport, StoreClient
 from hasys.resources.ocf_promotable.shared_state import SharedState
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

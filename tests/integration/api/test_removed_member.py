@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from hasys.api.schema.errors import Denied
-from hasys.node.leave import was_removed
+from hasys.node.membership.leave import was_removed
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

@@ -15,8 +15,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from hasys.config import node_yaml_parser as node_config
-from hasys.node import pki
-from hasys.node.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
+from hasys.node.certificates import pki
+from hasys.node.certificates.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message, pattern
 

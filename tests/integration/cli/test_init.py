@@ -18,9 +18,9 @@ from hasys.config import node_yaml_parser as node_config
 from hasys.lease.wire import derive_key, parse_secret
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES, timing_settings
-from hasys.node.cluster_config_directory_writer import write_cluster_directories
-from hasys.node.init_validation import api_endpoints, parse_member, plan_cluster
-from hasys.node.pki import CertificateAuthority, common_name, organization, organizational_unit
+from hasys.node.certificates.pki import CertificateAuthority, common_name, organization, organizational_unit
+from hasys.node.creation.cluster_directory import write_cluster_directories
+from hasys.node.creation.init_validation import api_endpoints, parse_member, plan_cluster
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message, pattern
@@ -151,7 +151,7 @@ def test_partial_failure_leaves_no_files(tmp_path: Path, monkeypatch: pytest.Mon
     def disk_full(*_: object) -> bytes:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("hasys.node.cluster_config_directory_writer.derive_key", disk_full)
+    monkeypatch.setattr("hasys.node.creation.cluster_directory.derive_key", disk_full)
     plan = plan_cluster("c", [Member("n1", "Voter", ("10.0.0.1",))], "default")
     with pytest.raises(OSError, match="No space left"):
         write_cluster_directories(plan, tmp_path / "out")

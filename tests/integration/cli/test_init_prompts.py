@@ -134,7 +134,7 @@ def test_init_offers_to_start_service_on_member_with_systemd(
     hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: str
 ) -> None:
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
-    monkeypatch.setattr("hasys.node.systemd_unit_installer.UNIT_DIR", tmp_path)
+    monkeypatch.setattr("hasys.node.installation.systemd_unit_installer.UNIT_DIR", tmp_path)
     result = hasys(
         "init", "--node", "n1=127.0.0.1", text=_answers("shop", "default", "none", tmp_path / "c", "y", answer)
     )

@@ -14,11 +14,11 @@ import yaml
 
 from hasys.api.client import load_context
 from hasys.config import node_yaml_parser as node_config
-from hasys.node import invitations as node_invitations
-from hasys.node import join
 from hasys.node import paths as node_paths
-from hasys.node.certificate_renewal import read_validity
-from hasys.node.pki import common_name, organizational_unit, read_certificate
+from hasys.node.certificates.pki import common_name, organizational_unit, read_certificate
+from hasys.node.certificates.renewal import read_validity
+from hasys.node.membership import invitations as node_invitations
+from hasys.node.membership import join
 from hasys.util.files import exclusive_lock
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
@@ -161,7 +161,7 @@ def test_large_clock_skew_is_reported_before_download(
 ) -> None:
     [token] = joinable.invite("n2")
     now = time.time()
-    monkeypatch.setattr("hasys.node.join.time.time", lambda: now + skew)
+    monkeypatch.setattr("hasys.node.membership.join.time.time", lambda: now + skew)
     result = hasys("join", token, "--home", tmp_path / "second")
     assert (result.exit_code, has_message(result.stderr, "join.clock_skew", skew=shown)) == (1, True), result.output
     assert not (tmp_path / "second").exists()

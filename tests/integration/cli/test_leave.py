@@ -11,7 +11,7 @@ import yaml
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.members import check_can_leave
+from hasys.workflows.membership.members import check_can_leave
 from tests.support.cli.fixtures import Run
 from tests.support.cli.real_cluster import RealCluster
 from tests.support.messages import has_message, pattern
@@ -67,7 +67,7 @@ def test_leave_on_non_member_is_refused(hasys: Run) -> None:
 def cluster(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RealCluster]:
     """Start a cluster of real stores on a machine without systemd."""
     monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", tmp_path / "none")
-    monkeypatch.setattr("hasys.node.systemd_unit_installer.UNIT_DIR", tmp_path / "none")
+    monkeypatch.setattr("hasys.node.installation.systemd_unit_installer.UNIT_DIR", tmp_path / "none")
     real_cluster = RealCluster(hasys, tmp_path / "c")
     real_cluster.init()
     yield real_cluster

@@ -108,7 +108,7 @@ def test_offline_commands_do_not_import_grpc(args: list[str]) -> None:
 
 def test_supervisor_imports_neither_grpc_nor_asyncio() -> None:
     code = (
-        "import sys, hasys.cli.commands.processes, hasys.node.supervisor\n"
+        "import sys, hasys.cli.commands.processes, hasys.node.supervision.supervisor\n"
         "assert not {'grpc', 'google.protobuf', 'asyncio', 'rich', 'cryptography'} & set(sys.modules)"
     )
     process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)

@@ -18,8 +18,8 @@ from hasys.cli import manager_rights
 from hasys.manager.data_directory import DataDirectory
 from hasys.model.cluster_level import ADMIN_CEILING
 from hasys.model.errors import Refused
-from hasys.node.manager_systemd_units import SandboxedService
-from hasys.node.pki import common_name, fingerprint, organizational_unit, read_certificate
+from hasys.node.certificates.pki import common_name, fingerprint, organizational_unit, read_certificate
+from hasys.node.installation.manager_systemd_units import SandboxedService
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.join_servers import JoinableCluster, join_server_pids, joinable

@@ -39,8 +39,8 @@ def server_commands(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> li
     ) -> None:
         commands.extend((node, command) for node in nodes for command in lacks)
 
-    monkeypatch.setattr("hasys.workflows.modules.check_server_requirements", check_server_requirements)
-    for user in ("module_preflight", "module_rollback"):
+    monkeypatch.setattr("hasys.workflows.installation.modules.check_server_requirements", check_server_requirements)
+    for user in ("installation.preflight", "installation.rollback"):
         monkeypatch.setattr(f"hasys.workflows.{user}.run_on_node", AsyncMock(return_value=pb.RunResult(exited=True)))
     monkeypatch.setattr("hasys.cli.commands.module.commands.local_node_name", lambda: "n2")
     for name, role in (("n1", pb.NodeSpec.Voter), ("n2", pb.NodeSpec.Voter), ("w", pb.NodeSpec.Witness)):
@@ -62,7 +62,7 @@ def test_install_shows_plan_and_changes_nothing_without_confirmation(hasys: Run,
 
 
 def test_install_with_yes_prints_no_dry_run(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("hasys.workflows.modules.wait_until_running", AsyncMock(return_value=[]))
+    monkeypatch.setattr("hasys.workflows.installation.modules.wait_until_running", AsyncMock(return_value=[]))
     result = hasys(*INSTALL_MARIADB, "--yes")
     assert (result.exit_code, "dry run" in result.output, "created" in result.stdout) == (0, False, True)
 
@@ -80,7 +80,7 @@ def test_missing_package_is_found_before_the_remaining_prompts(
         asked.append(parameter.name)
         return default
 
-    monkeypatch.setattr("hasys.workflows.modules.check_server_requirements", lack_everything)
+    monkeypatch.setattr("hasys.workflows.installation.modules.check_server_requirements", lack_everything)
     monkeypatch.setattr("hasys.cli.commands.module.parameters.can_prompt", lambda: True)
     monkeypatch.setattr("hasys.cli.commands.module.parameters.prompt_value", prompt_value)
     result = hasys("module", "install", module)
@@ -296,8 +296,8 @@ def servers(monkeypatch: pytest.MonkeyPatch) -> FakeVolumeCluster:
 
     nodes = FakeVolumeCluster(respond)
     use_cluster(monkeypatch, nodes)
-    monkeypatch.setattr("hasys.workflows.modules.apply_manifests", fake_apply)
-    monkeypatch.setattr("hasys.workflows.modules.wait_until_running", AsyncMock(return_value=[]))
+    monkeypatch.setattr("hasys.workflows.installation.modules.apply_manifests", fake_apply)
+    monkeypatch.setattr("hasys.workflows.installation.modules.wait_until_running", AsyncMock(return_value=[]))
     return nodes
 
 

@@ -14,8 +14,8 @@ from hasys.config.node_yaml_parser import load
 from hasys.config.policy_mode import DISARMED, Mode, StepNumber
 from hasys.lease.policy_change import MAJORITY_MODE, SAFE_MODE, PolicyRecord
 from hasys.model.errors import ConfigRefused
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.policy_follower import PolicyFollower
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.guard.policy_follower import PolicyFollower
 from hasys.store import sealed_arbiter_files
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb

@@ -12,8 +12,8 @@ from hasys.config import NodeConfig
 from hasys.guard.client import GuardClient
 from hasys.guard.protocol import EndOverride
 from hasys.model.errors import HasysError, NoMajority, Refused, Unreached
-from hasys.node import quorum_override
-from hasys.reconciler import persistent_object_cache
+from hasys.node.recovery import quorum_override
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config.node_yaml_parser import load
-from hasys.node import invitations
+from hasys.node.membership import invitations
 from tests.support.cli.fixtures import Run
 from tests.support.cli.join_servers import join_server_pids
 from tests.support.cli.real_cluster import RealCluster

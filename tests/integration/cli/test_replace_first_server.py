@@ -17,8 +17,8 @@ from hasys.api.client import Client, load_context
 from hasys.api.schema.errors import Denied
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
-from hasys.node import invitations
-from hasys.node.remote_certificate import exchange_certificate
+from hasys.node.certificates.remote_renewal import exchange_certificate
+from hasys.node.membership import invitations
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.groups import GROUP

@@ -14,7 +14,7 @@ from click.testing import Result
 from hasys.config import Member, NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
-from hasys.node import peer_replacement
+from hasys.node.membership import peer_replacement
 from hasys.util.certificate_validity import read_key_generation
 from tests.support.cli.fixtures import Run
 from tests.support.cli.join_servers import join_server_pids

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.node.backup_keys import unpack_keys
+from hasys.node.recovery.backup_keys import unpack_keys
 from hasys.store.backup_restore import decode_backup
 from hasys.v1.api_pb2 import BackupFile
 from tests.proofs import proves

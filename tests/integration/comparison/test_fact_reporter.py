@@ -8,9 +8,9 @@ import pytest
 
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import Machine
-from hasys.reconciler.fact_reporter import FactReporter
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.store_client import WatchBatch
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.monitoring.fact_reporter import FactReporter
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.store.builders import group, vip

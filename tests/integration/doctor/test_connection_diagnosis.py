@@ -17,7 +17,7 @@ import pytest
 
 from hasys.api.client import Context, load_context
 from hasys.cli.connection_diagnosis import diagnose_unreachable
-from hasys.node import pki
+from hasys.node.certificates import pki
 from tests.support import waiting
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message, pattern, starts_with_message

@@ -24,7 +24,7 @@ from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
-from hasys.reconciler import persistent_object_cache
+from hasys.reconciler.cluster import persistent_object_cache
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run

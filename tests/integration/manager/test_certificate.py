@@ -16,7 +16,7 @@ from hasys.manager.certificate import CertificateReloader, ensure_certificate
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.server import ManagerSettings, serve
 from hasys.model.errors import ConfigRefused
-from hasys.node.manager_systemd_units import SandboxedService
+from hasys.node.installation.manager_systemd_units import SandboxedService
 from hasys.util.certificate_validity import read_validity
 from tests.support.certs import issue, make_ca
 from tests.support.ports import free_port

@@ -16,7 +16,7 @@ from hasys.manager.cluster_api_proxy import Gateway
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.database import Database
 from hasys.manager.rpc_dispatch import ReauthenticationRequired, Requester
-from hasys.node.pki import fingerprint, read_certificate
+from hasys.node.certificates.pki import fingerprint, read_certificate
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.manager_enrollment import administrators_access, manager_object
 from tests.support.api.cluster import running_cluster

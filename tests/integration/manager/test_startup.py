@@ -12,8 +12,8 @@ from hasys.manager.database import Database
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.server import Manager, ManagerSettings
-from hasys.node.cluster_config_directory_writer import write_client_dir
-from hasys.node.pki import CertificateAuthority
+from hasys.node.certificates.pki import CertificateAuthority
+from hasys.node.creation.cluster_directory import write_client_dir
 from tests.support.manager.notifications.event_builders import MONDAY, event
 from tests.support.ports import free_port
 

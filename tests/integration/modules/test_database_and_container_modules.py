@@ -18,7 +18,7 @@ from hasys.modules import templates
 from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
 from hasys.resources.driver import Driver
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.modules import render_requirements
+from hasys.workflows.installation.modules import render_requirements
 from tests.support.modules.parameters import parameter_combinations
 
 MODULES_WITH_DATA = (

@@ -14,8 +14,8 @@ import pytest
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Unavailable
-from hasys.node import certificate_renewal
-from hasys.node.certificate_renewal import (
+from hasys.node.certificates import renewal
+from hasys.node.certificates.renewal import (
     SECONDS_PER_DAY,
     ExpiryReport,
     expiry_warning_stage,
@@ -87,12 +87,10 @@ def test_member_renews_itself_when_ca_is_next_to_its_directory(
 ) -> None:
     recorder = ReportRecorder()
     advance_days(monkeypatch, 700)
-    monkeypatch.setattr("hasys.node.pki.LEAF_LIFETIME", datetime.timedelta(days=700 + 731, hours=-1))
+    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(days=700 + 731, hours=-1))
     renew_and_report(config, make_renewer(config, hasys), recorder)
     assert recorder.reports == [(730, True)]
-    assert not is_renewal_or_report_due(
-        certificate_renewal.effective_validity(config), read_expiry_report(config), time.time()
-    )
+    assert not is_renewal_or_report_due(renewal.effective_validity(config), read_expiry_report(config), time.time())
 
 
 def test_member_only_warns_when_ca_is_absent(config: NodeConfig, hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -101,11 +99,9 @@ def test_member_only_warns_when_ca_is_absent(config: NodeConfig, hasys: Run, mon
     advance_days(monkeypatch, 701)
     renew_and_report(config, make_renewer(config, hasys), recorder)
     assert recorder.reports == [(29, False)]
-    assert not is_renewal_or_report_due(
-        certificate_renewal.effective_validity(config), read_expiry_report(config), time.time()
-    )
+    assert not is_renewal_or_report_due(renewal.effective_validity(config), read_expiry_report(config), time.time())
     assert is_renewal_or_report_due(
-        certificate_renewal.effective_validity(config), read_expiry_report(config), time.time() + 20 * SECONDS_PER_DAY
+        renewal.effective_validity(config), read_expiry_report(config), time.time() + 20 * SECONDS_PER_DAY
     )
 
 
@@ -116,12 +112,10 @@ def test_renewal_is_reported_later_when_cluster_is_unreachable(
         raise Unavailable("no server reached")
 
     advance_days(monkeypatch, 700)
-    monkeypatch.setattr("hasys.node.pki.LEAF_LIFETIME", datetime.timedelta(days=700 + 731, hours=-1))
+    monkeypatch.setattr("hasys.node.certificates.pki.LEAF_LIFETIME", datetime.timedelta(days=700 + 731, hours=-1))
     with pytest.raises(Unavailable):
         renew_and_report(config, make_renewer(config, hasys), unreachable)
-    assert is_renewal_or_report_due(
-        certificate_renewal.effective_validity(config), read_expiry_report(config), time.time()
-    )
+    assert is_renewal_or_report_due(renewal.effective_validity(config), read_expiry_report(config), time.time())
     recorder = ReportRecorder()
     renew_and_report(config, make_renewer(config, hasys), recorder)
     assert recorder.reports == [(730, True)]

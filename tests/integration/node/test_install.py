@@ -13,7 +13,7 @@ import pytest
 from hasys.config import HealthEndpointConfig, NodeCommand
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
-from hasys.node.systemd_unit_installer import render_units
+from hasys.node.installation.systemd_unit_installer import render_units
 from tests.support.cli.fake_systemctl import FakeSystemctl
 from tests.support.cli.fixtures import Run
 from tests.support.messages import english, has_message

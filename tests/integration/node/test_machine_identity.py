@@ -10,7 +10,7 @@ import pytest
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.node.member_machine_verification import filter_local_addresses, wait_for_own_address
+from hasys.node.membership.machine_verification import filter_local_addresses, wait_for_own_address
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message
@@ -78,7 +78,7 @@ def test_addresses_are_probed_when_netlink_is_denied(monkeypatch: pytest.MonkeyP
     def refused() -> None:
         raise PermissionError("no netlink here")
 
-    monkeypatch.setattr("hasys.node.member_machine_verification.interface_addresses", refused)
+    monkeypatch.setattr("hasys.node.membership.machine_verification.interface_addresses", refused)
     assert filter_local_addresses(["127.0.0.1", "192.0.2.77"]) == ["127.0.0.1"]
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.node.manager_systemd_units import SandboxedService
+from hasys.node.installation.manager_systemd_units import SandboxedService
 from hasys.workflows.progress import ignore_progress
 from tests.support.cli.fake_systemctl import FakeSystemctl
 
@@ -14,7 +14,7 @@ from tests.support.cli.fake_systemctl import FakeSystemctl
 @pytest.mark.parametrize("running", [True, False])
 def test_start_restarts_only_a_running_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: bool) -> None:
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
-    monkeypatch.setattr("hasys.node.manager_systemd_units.UNIT_DIR", tmp_path)
+    monkeypatch.setattr("hasys.node.installation.manager_systemd_units.UNIT_DIR", tmp_path)
     monkeypatch.setattr("hasys.node.systemd.is_active", lambda unit: running)
     service = SandboxedService("hasys-manager", "manager")
     service.start(service.render_unit(["manager", "run", "--proxy", "192.0.2.15"]), ignore_progress, ignore_progress)

@@ -14,10 +14,11 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.config.node_yaml_parser import load
-from hasys.node import jobs, package_hook_files
-from hasys.reconciler import supervision
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.store_client import WatchBatch
+from hasys.node import jobs
+from hasys.node.installation import package_hook_files
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.groups import supervision
 from hasys.resources.driver import Supervision
 from hasys.util.package_holds import PackageHolds
 from hasys.v1 import objects_pb2 as pb

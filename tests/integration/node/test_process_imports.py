@@ -37,8 +37,8 @@ def cluster_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.parametrize(
     ("command", "member", "main_module", "unused"),
     [
-        ("node", "n1", "hasys.node.supervisor", UNUSED_BY_SUPERVISORS),
-        ("witness", "w", "hasys.node.supervisor", UNUSED_BY_SUPERVISORS),
+        ("node", "n1", "hasys.node.supervision.supervisor", UNUSED_BY_SUPERVISORS),
+        ("witness", "w", "hasys.node.supervision.supervisor", UNUSED_BY_SUPERVISORS),
         ("store", "n1", "hasys.store.main", {"psutil", "hasys.resources", "hasys.monitors"}),
         ("agent", "n1", "hasys.reconciler.main", {"pysyncobj", "hasys.api.server", "hasys.store.raft"}),
     ],

@@ -16,8 +16,8 @@ import pytest
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused, TimedOut, Unreached
-from hasys.node import post_upgrade_process_restarter
-from hasys.node.post_upgrade_process_restarter import (
+from hasys.node.installation import upgrade_restart
+from hasys.node.installation.upgrade_restart import (
     TURN_SECONDS,
     RestartPreconditions,
     describe_degradation,
@@ -152,7 +152,7 @@ def test_units_are_rewritten_and_each_process_restarts_separately(
     )
     waited: list[str] = []
     monkeypatch.setattr(RestartPreconditions, "wait", lambda self, role: waited.append(role))
-    monkeypatch.setattr(post_upgrade_process_restarter, "verify_installation", lambda: None)
+    monkeypatch.setattr(upgrade_restart, "verify_installation", lambda: None)
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
 
     calls_during_stand_in: list[str] = []
@@ -163,7 +163,7 @@ def test_units_are_rewritten_and_each_process_restarts_separately(
         yield
         calls_during_stand_in.extend(systemctl.calls[before:])
 
-    monkeypatch.setattr(post_upgrade_process_restarter, "_fallback_fencing_process", stand_in)
+    monkeypatch.setattr(upgrade_restart, "_fallback_fencing_process", stand_in)
 
     result = hasys("renew", "--unit-dir", unit_dir)
 
@@ -222,9 +222,7 @@ def test_reinstalled_package_prints_command_to_start_existing_member(
     nodes = ["--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12", "--witness", "w=192.0.2.13"]
     assert hasys("init", "--cluster", "shop", *nodes, "--out", tmp_path / "base/shop").exit_code == 0
     monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path / "base")
-    monkeypatch.setattr(
-        post_upgrade_process_restarter, "filter_local_addresses", lambda addresses: "192.0.2.12" in addresses
-    )
+    monkeypatch.setattr(upgrade_restart, "filter_local_addresses", lambda addresses: "192.0.2.12" in addresses)
     assert "--start" not in hasys("renew", "--unit-dir", unit_dir).output
     for unit in unit_dir.iterdir():
         unit.unlink()
@@ -277,13 +275,13 @@ def test_version_that_cannot_read_the_data_is_refused(
 
 @pytest.mark.slow
 def test_installation_is_verified_before_any_process_stops(monkeypatch: pytest.MonkeyPatch) -> None:
-    post_upgrade_process_restarter.verify_installation()
-    monkeypatch.setattr(post_upgrade_process_restarter, "_IMPORT_CHECK_SCRIPT", "import hasys.nowhere")
+    upgrade_restart.verify_installation()
+    monkeypatch.setattr(upgrade_restart, "_IMPORT_CHECK_SCRIPT", "import hasys.nowhere")
     with pytest.raises(
         Refused,
         match=pattern("renew.installation_broken", output="ModuleNotFoundError: No module named 'hasys.nowhere'"),
     ):
-        post_upgrade_process_restarter.verify_installation()
+        upgrade_restart.verify_installation()
 
 
 @pytest.fixture
@@ -302,19 +300,17 @@ def test_needed_restarts_only_processes_older_than_installed_version(
 ) -> None:
     """An interrupted upgrade resumes where it stopped, and a completed upgrade does nothing."""
     monkeypatch.setattr(RestartPreconditions, "wait", lambda self, role: None)
-    monkeypatch.setattr(post_upgrade_process_restarter, "verify_installation", lambda: None)
+    monkeypatch.setattr(upgrade_restart, "verify_installation", lambda: None)
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
     args = ["renew", "--unit-dir", unit_dir, "--needed", "-o", "json", *(["--dry-run"] if dry else [])]
 
-    monkeypatch.setattr(
-        post_upgrade_process_restarter.hasys, "__file__", click.__file__
-    )  # These files are older than this process.
+    monkeypatch.setattr(upgrade_restart.hasys, "__file__", click.__file__)  # These files are older than this process.
     assert json.loads(hasys(*args).stdout) == {"replaced": {"n1": []}}
     assert systemctl.calls == []
 
     (tmp_path / "program").mkdir()
     (tmp_path / "program/store.py").touch()
-    monkeypatch.setattr(post_upgrade_process_restarter.hasys, "__file__", str(tmp_path / "program/__init__.py"))
+    monkeypatch.setattr(upgrade_restart.hasys, "__file__", str(tmp_path / "program/__init__.py"))
     assert json.loads(hasys(*args).stdout) == {"replaced": {"n1": ["store"]}}
     restarted = [call.removeprefix("restart hasys-demo-n1-") for call in systemctl.calls if "restart" in call]
     assert restarted == ([] if dry else ["store.service", "command-files.service"])

@@ -8,7 +8,7 @@ import pytest
 
 from hasys.config.node_yaml_parser import load
 from hasys.model.timing import PROFILES
-from hasys.node.supervised_process_specs import max_restart_delay
+from hasys.node.supervision.process_specs import max_restart_delay
 from tests.support.cli.fixtures import Run
 
 

@@ -11,7 +11,7 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import PersistentState, StateFile
-from hasys.node import runtime_cleanup
+from hasys.node.installation import runtime_cleanup
 from hasys.util.role_lock import RoleLock
 
 

@@ -20,8 +20,8 @@ from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
-from hasys.node.cluster_config_directory_writer import write_cluster_directories
-from hasys.node.init_validation import plan_cluster
+from hasys.node.creation.cluster_directory import write_cluster_directories
+from hasys.node.creation.init_validation import plan_cluster
 from hasys.node.shared_witness import registry as states
 from hasys.node.shared_witness import service
 from hasys.node.shared_witness.registry import ClusterStatus, Registry

@@ -14,7 +14,7 @@ import pytest
 from hasys.config import BootCommand, NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused, Unreached
-from hasys.node import shutdown_drain
+from hasys.node.supervision import shutdown_drain
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster, operation_ends, web_group
@@ -29,7 +29,7 @@ def hand_over(config: NodeConfig) -> None:
 @pytest.fixture
 def local_cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     fake = FakeCluster()
-    monkeypatch.setattr("hasys.node.shutdown_drain._create_client", lambda _config: fake)
+    monkeypatch.setattr("hasys.node.supervision.shutdown_drain._create_client", lambda _config: fake)
     return fake
 
 
@@ -139,7 +139,7 @@ def test_failed_drain_is_reported_with_its_reason(
 def test_wait_is_bounded_by_stop_timeout_of_groups(
     local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.node.shutdown_drain._TIMEOUT_MARGIN_SECONDS", 0.0)
+    monkeypatch.setattr("hasys.node.supervision.shutdown_drain._TIMEOUT_MARGIN_SECONDS", 0.0)
     group = web_group()
     group.spec.failover.stop_timeout.FromMilliseconds(20)
     local_cluster.put(group)

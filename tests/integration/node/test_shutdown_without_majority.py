@@ -11,7 +11,7 @@ import pytest
 
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import HasysError
-from hasys.node import shutdown_drain
+from hasys.node.supervision import shutdown_drain
 from tests.support.cli import virtual_time
 from tests.support.cli.fake_cluster import FakeCluster, web_group
 
@@ -29,8 +29,8 @@ def shutdown_time(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch, *, majorit
 
         yield SimpleNamespace(status=status)
 
-    monkeypatch.setattr("hasys.node.shutdown_drain._create_client", lambda _config: cluster)
-    monkeypatch.setattr("hasys.node.shutdown_drain._extend_shutdown_timeout", lambda *_: None)
+    monkeypatch.setattr("hasys.node.supervision.shutdown_drain._create_client", lambda _config: cluster)
+    monkeypatch.setattr("hasys.node.supervision.shutdown_drain._extend_shutdown_timeout", lambda *_: None)
     monkeypatch.setattr("hasys.guard.client.connect", connect)
 
     async def shut_down() -> float:

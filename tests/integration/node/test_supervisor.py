@@ -20,7 +20,7 @@ import pytest
 
 from hasys.lab.shell import until
 from hasys.linux import syscalls
-from hasys.node.sd_notify_listener import WATCHDOG_SECONDS, NotifyListener
+from hasys.node.supervision.sd_notify_listener import WATCHDOG_SECONDS, NotifyListener
 from hasys.util.role_lock import AlreadyRunning, ProcessIdentity, RoleLock
 from tests.support.messages import has_message
 

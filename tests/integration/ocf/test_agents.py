@@ -22,7 +22,7 @@ from hasys.ocf.parameters import check_parameters, find_warnings
 from hasys.ocf.secrets import read_secret_file
 from hasys.resources.ocf.processes import is_movable
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.manifest_warnings import find_warnings as find_manifest_warnings
+from hasys.workflows.manifests.warnings import find_warnings as find_manifest_warnings
 from tests.proofs import proves
 from tests.support.messages import has_message
 

@@ -16,11 +16,11 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema import kinds
 from hasys.directories.replication_listener import ReplicationListener
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.connection_sync import scanner, sender, tickler, wire
 from hasys.reconciler.connection_sync.kernel import Kernel
 from hasys.reconciler.connection_sync.service import ConnectionSync, find_shared_addresses
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.store_client import WatchBatch
 from hasys.resources.virtual_ip.connections import Connection, SynListener
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

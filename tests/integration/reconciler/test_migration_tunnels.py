@@ -15,9 +15,9 @@ from anyio.abc import TaskGroup
 from hasys.config import Member
 from hasys.directories.replication_listener import ReplicationListener
 from hasys.model.errors import HasysError
-from hasys.reconciler import migration_tunnels
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.migration_tunnels import TunnelService, find_planned_move
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.network import migration_tunnels
+from hasys.reconciler.network.migration_tunnels import TunnelService, find_planned_move
 from hasys.resources.application.migration import Move
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver
 from hasys.resources.driver import ResourceInstance

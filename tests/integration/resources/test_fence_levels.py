@@ -18,7 +18,7 @@ from hasys.node.doctor.host_checks import GOOD, WARN
 from hasys.resources.fence_agent import FenceFailed
 from hasys.resources.fence_sequence import fence
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.manifest_warnings import find_warnings
+from hasys.workflows.manifests.warnings import find_warnings
 from tests.proofs import proves
 from tests.support.messages import has_message
 

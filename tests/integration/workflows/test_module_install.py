@@ -19,10 +19,10 @@ from hasys.modules.builtin import builtin_modules, find_shared_part
 from hasys.modules.definition import Module, parse_module
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import modules
-from hasys.workflows.module_preflight import may_accept_clients
-from hasys.workflows.module_upgrade import OBJECTS_KEY
-from hasys.workflows.per_site_virtual_ips import parse_virtual_address
+from hasys.workflows.installation import modules
+from hasys.workflows.installation.preflight import may_accept_clients
+from hasys.workflows.installation.upgrade import OBJECTS_KEY
+from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address
 from tests import ROOT
 from tests.support.cli import virtual_time
 from tests.support.cli.fake_cluster import FakeCluster

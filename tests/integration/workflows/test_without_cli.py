@@ -12,9 +12,9 @@ from hasys.model.errors import Refused
 from hasys.modules.builtin import builtin_modules
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.member_replacement import replace_member
-from hasys.workflows.modules import InstallPlan, execute_install
-from hasys.workflows.site_switchover import execute_site_switchover, plan_site_switchover
+from hasys.workflows.installation.modules import InstallPlan, execute_install
+from hasys.workflows.membership.replacement import replace_member
+from hasys.workflows.sites.switchover import execute_site_switchover, plan_site_switchover
 from tests.support.cli import virtual_time
 
 CATCH_UP_SECONDS = 5.0

@@ -266,7 +266,7 @@ class PolicyChangeSimulation(ArbiterSimulation):
     # ------------------------------------------------------------------ The agents
 
     def run_agent(self, node: str) -> None:
-        """Follow the steps as :class:`hasys.reconciler.policy_follower.PolicyFollower` does, and write data."""
+        """Follow the steps as :class:`hasys.reconciler.guard.policy_follower.PolicyFollower` does, and write data."""
         self.later(self.world.rng.uniform(0.1, 1.0) * self.agent_interval * self.ttl, partial(self.run_agent, node))
         guard = self.guard_of(node)
         if not guard.alive:

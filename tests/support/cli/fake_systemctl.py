@@ -16,7 +16,7 @@ class FakeSystemctl:
         monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
         monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", directory)
         monkeypatch.setattr(
-            "hasys.node.runtime_cleanup.clean_up", lambda config: True
+            "hasys.node.installation.runtime_cleanup.clean_up", lambda config: True
         )  # Spare the host that runs the tests.
         self.fail_on("never")
 

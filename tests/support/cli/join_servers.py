@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
-from hasys.node import join_server_launcher
+from hasys.node.membership import join_server_launcher
 from tests.support.cli.fixtures import Run
 from tests.support.ports import free_port
 

@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 from hasys.linux import syscalls
-from hasys.node.supervisor import RoleSpec, Supervisor, SupervisorConfig
+from hasys.node.supervision.supervisor import RoleSpec, Supervisor, SupervisorConfig
 
 
 def _reject_pidfd_open(pid: int) -> int:

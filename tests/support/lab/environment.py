@@ -19,7 +19,7 @@ from hasys.lab.instruments import Probe, Watch
 from hasys.lab.lab import missing
 from hasys.lab.machine import Machine
 from hasys.lab.shell import until
-from hasys.node.supervisor import PROCESS_ENDED
+from hasys.node.supervision.supervisor import PROCESS_ENDED
 from tests.support.lab.etcd_cluster import EtcdCluster, EtcdLab
 from tests.support.lab.instrumented import Cluster, Lab, RootDiskLab
 from tests.support.messages import pattern

@@ -12,7 +12,7 @@ import yaml
 from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.server import Manager
-from hasys.node.pki import fingerprint, read_certificate
+from hasys.node.certificates.pki import fingerprint, read_certificate
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manager_enrollment import administrators_access, manager_object
 from tests.support.api.cluster import Cluster, running_cluster

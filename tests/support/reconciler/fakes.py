@@ -20,13 +20,13 @@ from hasys.guard.protocol import Plan
 from hasys.linux.disks.device import Disk
 from hasys.model.errors import Unavailable
 from hasys.model.mount_table import Mount
-from hasys.reconciler.address_filter_registration import AddressRegistrar
-from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.group_reconciler import GroupReconciler
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.node_context import NodeContext
+from hasys.reconciler.cluster.batched_report_sender import Reporter
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import AgentReport, WatchBatch
+from hasys.reconciler.groups.node_context import NodeContext
+from hasys.reconciler.groups.reconciler import GroupReconciler
+from hasys.reconciler.guard.address_filter_registration import AddressRegistrar
 from hasys.reconciler.replicas.postgresql import PostgresContext, PostgresReplicaManager
-from hasys.reconciler.store_client import AgentReport, WatchBatch
 from hasys.reconciler.work_queue import WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.api.schema.kinds import Ref
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import adoption
+from hasys.workflows.protection import adoption
 
 pytestmark = pytest.mark.anyio
 

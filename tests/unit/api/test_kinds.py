@@ -16,43 +16,43 @@ from hasys.v1 import objects_pb2 as pb
 ROOT = Path(hasys.__file__).parent
 HINT = "see 'Adding a kind of resource' in docs/development/README.md"
 
-NOT_GENERIC = ("workflows/new_services/", "workflows/service_manifest.py", "importing/", "adoption/", "lab/")
+NOT_GENERIC = ("workflows/new_services/", "workflows/protection/service_manifest.py", "importing/", "adoption/", "lab/")
 """The code that writes manifests, and may therefore name any kind."""
 ALLOWED: dict[str, tuple[str, ...]] = {
     "VirtualIP": (
         # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
-        "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/group_teardown.py",
-        "reconciler/virtual_ip_index.py", "reconciler/group_detachment.py", "api/schema/offline_validation.py",
+        "drill/runner.py", "manager/cluster_state.py", "reconciler/guard/address_", "reconciler/groups/teardown.py",
+        "reconciler/network/virtual_ip_index.py", "api/schema/offline_validation.py",
         # An address must not be saved in a network profile.
         "node/doctor/saved_virtual_ips.py",
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.
-        "node/doctor/bgp.py", "reconciler/connection_holds.py", "reconciler/connection_sync/service.py",
+        "node/doctor/bgp.py", "reconciler/network/connection_holds.py", "reconciler/connection_sync/service.py",
         "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexed_objects.py",
         "store/leader/cluster_status_builder.py", "store/leader/placement_input_conversion.py", "store/transaction.py",
         # Farms, monitors, sites and three other kinds refer to addresses.
         "api/schema/farm_expansion.py", "api/server/local_status_without_quorum.py",
-        "reconciler/farm_lookup_for_address_drivers.py", "api/schema/monitor_validation.py",
+        "reconciler/network/farm_lookup.py", "api/schema/monitor_validation.py",
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
-        "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py", "api/schema/kinds/netbios_name.py",
+        "reconciler/network/dns_targets.py", "api/schema/kinds/load_balancer.py", "api/schema/kinds/netbios_name.py",
         # A pooler and a database listen on the addresses of their group.
-        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "workflows/postgresql_pooler.py",
+        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "workflows/postgresql/pooler.py",
         # The nodes of a protected web manager redirect to its address.
-        "workflows/manager_protection.py",
+        "workflows/protection/manager_protection.py",
         # 'hasys init' offers a first address.
         "cli/init_prompts.py",
         # A node that joins a group needs an interface for the address.
-        "workflows/group_nodes.py",
-        "cli/commands/protect/proposal.py", "workflows/unprotect.py",
+        "workflows/membership/group_nodes.py",
+        "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
         # A module's upgrade replaces the addresses of the remote sites.
-        "workflows/module_upgrade.py",
+        "workflows/installation/upgrade.py",
         # The loss of an address's link runs the fault script of a Command.
-        "reconciler/role_follower.py",
+        "reconciler/groups/role_follower.py",
     ),
     # A Command with a standby script also acts on the nodes that do not run its group.
     "Command": (
-        "reconciler/role_follower.py", "resources/role_scripts.py", "resources/registry.py",
-        "api/schema/farm_expansion.py", "node/shutdown_demotion.py",
+        "reconciler/groups/role_follower.py", "resources/role_scripts.py", "resources/registry.py",
+        "api/schema/farm_expansion.py", "node/supervision/shutdown_demotion.py",
         # The two-node policy safe does not suit a standby script that starts a replica.
         "api/schema/quorum_mode_restrictions.py", "api/server/policy_change_requests.py", "cli/commands/member.py",
         # 'hasys protect' proposes a command that routes UDP replies.
@@ -60,82 +60,84 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     # The agent unmounts a block device that is mounted on the wrong node.
     "SharedDisk": (
-        "reconciler/standby_readiness.py", "reconciler/group_teardown.py",
-        "cli/commands/protect/proposal.py", "workflows/unprotect.py",
-        "workflows/module_rollback.py",
+        "reconciler/monitoring/standby_readiness.py", "reconciler/groups/teardown.py",
+        "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
+        "workflows/installation/rollback.py",
     ),
     # These three kinds have replicas, which have records, reports, checks and commands of their own.
     "ReplicatedVolume": (
         "api/schema/monitor_validation.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
-        "monitors/agent_state_for_checks.py", "node/doctor/", "reconciler/standby_readiness.py",
-        "reconciler/group_teardown.py", "reconciler/two_node_standby_groups_sender.py",
+        "monitors/agent_state_for_checks.py", "node/doctor/", "reconciler/monitoring/standby_readiness.py",
+        "reconciler/groups/teardown.py", "reconciler/guard/standby_groups_sender.py",
         "resources/registry.py", "store/leader/placement_input_conversion.py", "store/backup_restore.py",
         "workflows/volumes/", "workflows/replica_rebuild.py",
-        "node/volumes/", "reconciler/volume_metrics.py",
-        "cli/commands/protect/proposal.py", "workflows/unprotect.py",
-        "workflows/module_rollback.py",
+        "node/volumes/", "reconciler/monitoring/volume_metrics.py",
+        "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
+        "workflows/installation/rollback.py",
     ),
     "PostgreSQL": (
         "api/schema/postgresql_", "cli/commands/postgresql/", "store/leader/database_status.py",
-        "workflows/postgresql_",
-        "api/schema/kinds/pooler.py", "node/database_override.py",
+        "workflows/postgresql/",
+        "api/schema/kinds/pooler.py", "node/recovery/database_override.py",
         "api/server/differences_service.py", "api/server/shared_config_differences.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
         "cli/commands/what_if.py", "cli/output/site_takeover_forecast.py", "cli/output/lost_node_state_masking.py",
-        "reconciler/drill_backups.py",
+        "reconciler/drills/backups.py",
         "node/doctor/", "api/server/major_version_updates.py",
-        "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
-        "store/leader/cluster_status_builder.py", "workflows/node_preparation.py",
+        "reconciler/drills/coordinator.py", "reconciler/replicas/", "resources/registry.py",
+        "store/leader/cluster_status_builder.py", "workflows/membership/node_preparation.py",
         "store/backup_restore.py", "workflows/replica_rebuild.py", "store/cluster_policy.py",
         "store/peer_replacement.py",
         "store/leader/placement_input_conversion.py",
-        "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
-        "workflows/module_rollback.py", "workflows/module_upgrade.py",
+        "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
+        "workflows/installation/rollback.py", "workflows/installation/upgrade.py",
     ),
     "ReplicatedDirectory": (
         "api/schema/config_file_start_order.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
-        "directories/", "reconciler/package_upgrades.py",
-        "node/doctor/", "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
+        "directories/", "reconciler/host/package_upgrades.py",
+        "node/doctor/", "reconciler/drills/coordinator.py", "reconciler/replicas/", "resources/registry.py",
         "store/leader/directory_replica_status.py", "store/leader/cluster_status_builder.py",
         "store/leader/placement_input_conversion.py",
-        "store/backup_restore.py", "workflows/group_nodes.py", "workflows/replica_rebuild.py",
+        "store/backup_restore.py", "workflows/membership/group_nodes.py", "workflows/replica_rebuild.py",
         "store/peer_replacement.py",
-        "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
-        "cli/commands/module/plan_summary.py", "workflows/module_upgrade.py",
+        "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
+        "cli/commands/module/plan_summary.py", "workflows/installation/upgrade.py",
     ),
     # A drill starts a systemd of its own for units, and a new server must not start them at boot.
     "SystemdUnit": (
-        "reconciler/drills.py", "workflows/node_preparation.py",
-        "cli/commands/protect/proposal.py", "workflows/protect.py", "workflows/unprotect.py",
+        "reconciler/drills/coordinator.py", "workflows/membership/node_preparation.py",
+        "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "resources/orphan_cleanup.py",
         # The web manager's group is recognized by its unit.
-        "workflows/manager_protection.py",
+        "workflows/protection/manager_protection.py",
         # Packages stop and start units.
-        "reconciler/package_upgrades.py", "reconciler/supervision.py",
-        "workflows/module_rollback.py",
+        "reconciler/host/package_upgrades.py", "reconciler/groups/supervision.py",
+        "workflows/installation/rollback.py",
         # SELinux and AppArmor confine the program of a unit.
         "node/doctor/confined_services.py",
     ),
     # A failed installation of a module keeps a service that is still starting, and its program may be confined.
-    "Application": ("workflows/module_rollback.py", "node/doctor/confined_services.py"),
-    "Database": ("workflows/module_rollback.py",),
+    "Application": ("workflows/installation/rollback.py", "node/doctor/confined_services.py"),
+    "Database": ("workflows/installation/rollback.py",),
     # An edit on a node is saved to the store.
     "ConfigFile": (
         "api/schema/config_file_start_order.py",
-        "api/server/config_file_edits.py", "workflows/module_upgrade.py",
+        "api/server/config_file_edits.py", "workflows/installation/upgrade.py",
         "cli/commands/protect/proposal.py",
     ),
     # A replicated directory must know whether NFS exports it.
     "Share": ("reconciler/replicas/",),
     # The agent supplies the health checks of servers, and the addresses of a name.
     "LoadBalancer": ("monitors/load_balancer_checks.py", "resources/registry.py"),
-    "DnsName": ("cli/commands/site_checklist.py", "node/doctor/", "reconciler/dns_targets.py", "resources/registry.py"),
-    "NetbiosName": ("node/doctor/", "reconciler/dns_targets.py", "resources/registry.py"),
+    "DnsName": (
+        "cli/commands/site_checklist.py", "node/doctor/", "reconciler/network/dns_targets.py", "resources/registry.py",
+    ),
+    "NetbiosName": ("node/doctor/", "reconciler/network/dns_targets.py", "resources/registry.py"),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (
         "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "resources/registry.py",
-        "workflows/postgresql_pooler.py",
+        "workflows/postgresql/pooler.py",
     ),
     # An OCF agent has the same name.
     "Delay": ("api/schema/kinds/ocf_resource.py",),
@@ -144,8 +146,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "ocf/",
         "api/client/__init__.py",
         "api/server/ocf_agents.py",
-        "workflows/module_rollback.py",
-        "workflows/ocf_check.py",
+        "workflows/installation/rollback.py",
+        "workflows/manifests/ocf_check.py",
         "node/doctor/ocf.py",
         # A promotable resource has an instance on each node, with a record and reports of its own.
         "resources/ocf_promotable/", "reconciler/replicas/ocf_promotable.py", "resources/registry.py",

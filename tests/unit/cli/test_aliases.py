@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from hasys.config import CONFIG_VARIABLE
-from hasys.node import post_upgrade_process_restarter
+from hasys.node.installation import upgrade_restart
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message
 
@@ -57,8 +57,8 @@ def test_upgrade_restarts_only_outdated_processes(hasys: Run, monkeypatch: pytes
         return ["store"]
 
     member = SimpleNamespace(config=SimpleNamespace(name="n1"))
-    monkeypatch.setattr(post_upgrade_process_restarter, "find_installed_members", lambda *args: [member])
-    monkeypatch.setattr(post_upgrade_process_restarter, "restart_member_after_upgrade", restart)
+    monkeypatch.setattr(upgrade_restart, "find_installed_members", lambda *args: [member])
+    monkeypatch.setattr(upgrade_restart, "restart_member_after_upgrade", restart)
     result = hasys("upgrade", "-o", "json", *["--dry-run"] * dry_run)
     assert json.loads(result.stdout) == {"replaced": {"n1": ["store"]}}
     assert calls == [{"needed": True, "dry_run": dry_run}]

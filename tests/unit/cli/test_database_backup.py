@@ -13,8 +13,8 @@ from hasys.api.schema.kinds.postgresql import KIND
 from hasys.model.cluster_level import POSTGRESQL_COPIES
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import postgresql_backup
-from hasys.workflows.postgresql_lookup import Database
+from hasys.workflows.postgresql import backup as postgresql_backup
+from hasys.workflows.postgresql.lookup import Database
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
 from tests.support.messages import has_message

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
-from hasys.node.post_join_cluster_summary import wait_for_cluster
+from hasys.node.membership.join_summary import wait_for_cluster
 from hasys.util.i18n import korean_catalog
 from hasys.v1 import api_pb2 as api
 from tests.support.messages import english, has_message
@@ -30,7 +30,7 @@ def test_join_suggests_a_first_group_only_if_there_is_none(groups: list[str], mo
     client.return_value.__aenter__.return_value.status = AsyncMock(return_value=status)
     monkeypatch.setattr("hasys.api.client.Client", client)
     monkeypatch.setattr("hasys.api.client.from_node_config", lambda config: None)
-    monkeypatch.setattr("hasys.node.post_join_cluster_summary.replace", lambda context, **changes: context)
+    monkeypatch.setattr("hasys.node.membership.join_summary.replace", lambda context, **changes: context)
     config: Any = SimpleNamespace(cluster="shop", name="n3", me=SimpleNamespace(runs_groups=True))
     summary = wait_for_cluster(config)
     assert has_message(summary, "join.cluster_ready", cluster="shop")

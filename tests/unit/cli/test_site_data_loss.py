@@ -15,7 +15,7 @@ from hasys.cli.output import site_takeover_forecast
 from hasys.cli.output.site_takeover_forecast import LocalReplicaState, TakeoverForecast, forecast_takeover
 from hasys.config import NodeConfig
 from hasys.directories.storage.local_replica import ReplicaLag
-from hasys.node.site_takeover import TakeoverPlan
+from hasys.node.recovery.site_takeover import TakeoverPlan
 from hasys.v1 import api_pb2 as api
 from tests.proofs import proves
 from tests.support.messages import english, has_message, is_message, starts_with_message

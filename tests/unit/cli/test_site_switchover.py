@@ -12,7 +12,7 @@ from hasys.cli.commands.site_move import _describe_plan
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import site_switchover
+from hasys.workflows.sites import switchover
 from tests.proofs import proves
 from tests.support.cli import virtual_time
 from tests.support.messages import has_message, pattern
@@ -57,10 +57,10 @@ class FakeLeader:
 def run_site_move(leader: FakeLeader) -> None:
     async def run() -> None:
         cluster = cast(ClusterClient, leader)
-        await site_switchover.execute_site_switchover(
+        await switchover.execute_site_switchover(
             cluster,
-            await site_switchover.plan_site_switchover(cluster, "busan"),
-            site_switchover.STOP_TIMEOUT_SECONDS,
+            await switchover.plan_site_switchover(cluster, "busan"),
+            switchover.STOP_TIMEOUT_SECONDS,
             300.0,
         )
 
@@ -97,6 +97,6 @@ def test_plan_explains_a_destination_that_the_user_did_not_name(
     nodes = [api.NodeView(name=name, site="seoul") for name in ("n1", "n2")]
     group = api.GroupView(name="db", active="dr1", nodes={"dr1": "Active", "n1": "Standby", "n2": "Standby"})
     status = api.StatusResponse(nodes=nodes, groups=[group])
-    output = "\n".join(_describe_plan(site_switchover.SiteSwitchoverPlan(status, nodes[0], {"db": destination}), site))
+    output = "\n".join(_describe_plan(switchover.SiteSwitchoverPlan(status, nodes[0], {"db": destination}), site))
     assert has_message(output, "cli_site_move.destination_rule") == explains_rule
     assert ("hasys switchover db --to n1" in output) == suggests_switchover

@@ -13,8 +13,8 @@ from hasys.api.client import Context
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.site_recovery import find_yielding_site, surviving_servers_if_behind
-from hasys.workflows.site_switchover import stop_groups_and_step_down
+from hasys.workflows.sites.recovery import find_yielding_site, surviving_servers_if_behind
+from hasys.workflows.sites.switchover import stop_groups_and_step_down
 from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio

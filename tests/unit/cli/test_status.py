@@ -66,7 +66,7 @@ def test_piped_output_has_key_facts_and_no_control_characters(hasys: Run, cluste
 
 def test_status_without_quorum_needs_no_root(hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     unreadable = Mock(exists=Mock(side_effect=PermissionError))
-    monkeypatch.setattr("hasys.node.quorum_override.guard_socket_path", lambda *_: unreadable)
+    monkeypatch.setattr("hasys.node.recovery.quorum_override.guard_socket_path", lambda *_: unreadable)
     cluster.view = contract_view()
     cluster.view.cluster.quorum = False
     assert has_message(hasys("status").stdout, "status_view.no_quorum_leases_expire")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.errors import HasysError
-from hasys.node.init_validation import check_dns_label
+from hasys.node.creation.init_validation import check_dns_label
 
 
 def test_name_with_a_trailing_newline_is_refused() -> None:

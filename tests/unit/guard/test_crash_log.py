@@ -18,7 +18,7 @@ from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from hasys.lease.holder_actions import SplitBrainDetected
-from hasys.reconciler.guard_report_forwarder import note_to_event
+from hasys.reconciler.guard.report_forwarder import note_to_event
 from tests.proofs import proves
 from tests.support.guard.fakes import FakeFileWriter, GuardHarness
 from tests.support.messages import ends_with_message, english, has_message

@@ -14,8 +14,8 @@ from hasys.manager import cluster_registry
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.services.clusters import Clusters
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.node.cluster_config_directory_writer import write_client_dir
-from hasys.node.pki import CertificateAuthority, common_name, read_certificate
+from hasys.node.certificates.pki import CertificateAuthority, common_name, read_certificate
+from hasys.node.creation.cluster_directory import write_client_dir
 
 
 def test_cluster_keeps_its_id_when_manager_enrolls_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

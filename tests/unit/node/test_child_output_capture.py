@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config import LogConfig
-from hasys.node.child_output_capture import LogTail, NonBlockingOutput
+from hasys.node.supervision.child_output_capture import LogTail, NonBlockingOutput
 
 
 class PipeTerminal:

@@ -20,9 +20,10 @@ from hasys.config import Member, NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.lease import connectivity_probe, wire
 from hasys.model.errors import Refused
-from hasys.node import jobs, systemd, systemd_unit_installer
-from hasys.node.cluster_config_directory_writer import write_cluster_directories
-from hasys.node.init_validation import plan_cluster
+from hasys.node import jobs, systemd
+from hasys.node.creation.cluster_directory import write_cluster_directories
+from hasys.node.creation.init_validation import plan_cluster
+from hasys.node.installation import systemd_unit_installer
 from hasys.node.shared_witness import channel, installation, service
 from hasys.node.shared_witness import registry as states
 from hasys.node.shared_witness.dispatcher import Destination, Dispatcher

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from hasys.cli.witness import USAGE, main
-from hasys.node.cluster_config_directory_writer import write_cluster_directories
-from hasys.node.init_validation import parse_member, plan_cluster
+from hasys.node.creation.cluster_directory import write_cluster_directories
+from hasys.node.creation.init_validation import parse_member, plan_cluster
 from tests.support.messages import english
 
 

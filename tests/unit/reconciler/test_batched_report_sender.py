@@ -9,14 +9,14 @@ import anyio
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.reconciler.batched_report_sender import (
+from hasys.reconciler.cluster.batched_report_sender import (
     DEBOUNCE_SECONDS,
     MAX_EVENTS,
     MIN_RETRY_SECONDS,
     RATE_LIMIT_EVENTS,
     Reporter,
 )
-from hasys.reconciler.store_client import AgentReport
+from hasys.reconciler.cluster.store_client import AgentReport
 from hasys.v1 import objects_pb2 as pb
 from tests.support.reconciler.fakes import NODE, VIP_REF, FakeStoreClient
 

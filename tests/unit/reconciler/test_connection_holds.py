@@ -12,9 +12,9 @@ import pytest
 from anyio.lowlevel import checkpoint
 
 from hasys.guard.nft import NftError
-from hasys.reconciler import connection_holds
-from hasys.reconciler.connection_hold_filter import Hold
-from hasys.reconciler.connection_holds import DEFAULT_HOLD_SECONDS, LISTEN_GRACE_SECONDS, ConnectionHolds
+from hasys.reconciler.network import connection_holds
+from hasys.reconciler.network.connection_hold_filter import Hold
+from hasys.reconciler.network.connection_holds import DEFAULT_HOLD_SECONDS, LISTEN_GRACE_SECONDS, ConnectionHolds
 from hasys.resources.driver import State
 from hasys.resources.virtual_ip.addresses import AssignedAddress
 from hasys.resources.virtual_ip.busy_connections import Activity

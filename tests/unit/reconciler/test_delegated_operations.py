@@ -10,8 +10,8 @@ from typing import Any
 import anyio
 import pytest
 
-from hasys.reconciler.delegated_operations import RECORD_GROUP, CommandExecutor
-from hasys.reconciler.store_client import AgentReport
+from hasys.reconciler.cluster.store_client import AgentReport
+from hasys.reconciler.host.delegated_operations import RECORD_GROUP, CommandExecutor
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.reconciler.desired_role import DesiredRole, DesiredState, compute_desired_state
+from hasys.reconciler.groups.desired_role import DesiredRole, DesiredState, compute_desired_state
 from hasys.v1 import objects_pb2 as pb
 from tests.support.reconciler.fakes import group
 

@@ -14,7 +14,7 @@ import pytest
 from hasys.api.schema.kinds import Resource
 from hasys.directories import control_protocol
 from hasys.model.in_sync_set import ReplicaMetadata
-from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.worker_supervisor import WorkerSupervisor
 from hasys.resources.application.cgroup import Cgroup

@@ -8,11 +8,11 @@ from unittest.mock import MagicMock
 import pytest
 
 from hasys.api.schema.kinds import wrap
-from hasys.reconciler.fence_plan_builder import restart_command_entries
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.monitor_manager import MonitorManager
-from hasys.reconciler.persistent_object_cache import DiskCache, read
-from hasys.reconciler.store_client import WatchBatch
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.persistent_object_cache import DiskCache, read
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.groups.fence_plan_builder import restart_command_entries
+from hasys.reconciler.monitoring.monitor_manager import MonitorManager
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -42,7 +42,7 @@ def test_monitors_run_only_when_they_come_from_a_store(
     cache: ObjectCache, stale: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cache.stale = stale
-    monkeypatch.setattr("hasys.reconciler.monitor_manager.HostMetrics", MagicMock())
+    monkeypatch.setattr("hasys.reconciler.monitoring.monitor_manager.HostMetrics", MagicMock())
     monkeypatch.setattr(MonitorManager, "_start", start := MagicMock())
     MonitorManager(MagicMock(node="n1", cache=cache), MagicMock(), MagicMock()).reconcile("web", 1)
     assert start.called is not stale

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.reconciler.drill_scheduler import RETRY_SECONDS, DrillScheduler
-from hasys.reconciler.store_client import AgentReport
+from hasys.reconciler.cluster.store_client import AgentReport
+from hasys.reconciler.drills.scheduler import RETRY_SECONDS, DrillScheduler
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from hasys.reconciler.drills import Drill, DrillCoordinator, DrillInconclusive
-from hasys.reconciler.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.drills.coordinator import Drill, DrillCoordinator, DrillInconclusive
 from hasys.resources.application.cgroup import Cgroup
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import english

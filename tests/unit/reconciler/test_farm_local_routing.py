@@ -8,8 +8,8 @@ from typing import Any, cast
 import anyio
 import pytest
 
-from hasys.reconciler.farm_readiness_reporter import FarmReadiness
-from hasys.reconciler.resource_runner import ResourceRunner
+from hasys.reconciler.groups.farm_readiness_reporter import FarmReadiness
+from hasys.reconciler.groups.resource_runner import ResourceRunner
 from hasys.resources.driver import State
 from hasys.v1 import objects_pb2 as pb
 from tests.support.reconciler.recording_guard import RecordingGuard

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.placement.start_order import StepState
-from hasys.reconciler.farm_readiness_reporter import FarmReadiness
-from hasys.reconciler.resource_runner import ResourceRunner
+from hasys.reconciler.groups.farm_readiness_reporter import FarmReadiness
+from hasys.reconciler.groups.resource_runner import ResourceRunner
 from hasys.resources.virtual_ip.farm_driver import FarmInstanceIP
 from tests.proofs import proves
 from tests.support.reconciler.recording_guard import RecordingGuard

@@ -13,8 +13,8 @@ from hasys.api.schema import kinds
 from hasys.guard.fence_plan_entries import AddressEntry, MountEntry
 from hasys.guard.protocol import Plan
 from hasys.model.mount_table import Mount
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.store_client import WatchBatch
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.work_queue import RESYNC_SECONDS
 from hasys.resources.driver import State
 from hasys.resources.virtual_ip.addresses import AssignedAddress

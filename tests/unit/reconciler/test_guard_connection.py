@@ -20,7 +20,7 @@ from hasys.guard.client import (
 )
 from hasys.guard.protocol import AckOverrideReports, Plan, ReportNetworkFaults, ReportServing
 from hasys.model.errors import TimedOut
-from hasys.reconciler.guard_connection import RECONNECT_SECONDS, GuardConnection
+from hasys.reconciler.guard.connection import RECONNECT_SECONDS, GuardConnection
 
 pytestmark = pytest.mark.anyio
 

@@ -12,7 +12,7 @@ import pytest
 
 from hasys.model.errors import Refused
 from hasys.monitors.hasys_processes import list_own_processes
-from hasys.reconciler.hasys_process_restarter import KILL_GRACE_SECONDS, RESTART_TIMEOUT_SECONDS, ProcessRestarter
+from hasys.reconciler.host.process_restarter import KILL_GRACE_SECONDS, RESTART_TIMEOUT_SECONDS, ProcessRestarter
 from hasys.util.role_lock import ProcessIdentity, RoleLock
 from tests.support.messages import english, pattern
 

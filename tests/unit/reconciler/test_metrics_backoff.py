@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.errors import TimedOut
-from hasys.reconciler.store_client import MAX_INTERVAL_FACTOR, AgentReport, StoreClient
+from hasys.reconciler.cluster.store_client import MAX_INTERVAL_FACTOR, AgentReport, StoreClient
 from hasys.v1 import api_pb2
 
 pytestmark = pytest.mark.anyio

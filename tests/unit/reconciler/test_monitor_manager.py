@@ -12,8 +12,8 @@ import pytest
 from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import Ref
 from hasys.monitors.agent_state_for_checks import AgentState
-from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
-from hasys.reconciler.store_client import StoreClient
+from hasys.reconciler.cluster.store_client import StoreClient
+from hasys.reconciler.monitoring.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import Supervision, TemporaryError
 from hasys.resources.virtual_ip.addresses import AssignedAddress

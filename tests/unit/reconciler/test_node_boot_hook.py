@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from hasys.config import BootCommand
-from hasys.reconciler import node_boot_hook
+from hasys.reconciler.host import boot_hook
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import script_runner
 from hasys.resources.application.cgroup import Cgroup
@@ -43,10 +43,10 @@ class CommonStartHarness:
         before = anyio.current_time()
         config = BootCommand(("prepare",), **changes)  # type: ignore[arg-type]
         records = RuntimeRecords(self.directory / "r")
-        await node_boot_hook.run_common_start(
+        await boot_hook.run_common_start(
             config, Cgroup(self.directory), records, outputs, lambda reason, cause: self.causes.append(cause)
         )
-        outputs.remove_group_files(node_boot_hook.RECORD_GROUP)
+        outputs.remove_group_files(boot_hook.RECORD_GROUP)
         return anyio.current_time() - before
 
 
@@ -68,7 +68,7 @@ async def test_command_runs_once_per_boot_and_roles_begin_after_wait(harness: Co
 
 async def test_failed_command_is_retried_and_blocks_all_roles(harness: CommonStartHarness) -> None:
     harness.exit_codes = [1, None, 0]
-    assert await harness.start(timeout=3.0) == pytest.approx(2 * node_boot_hook.RETRY_SECONDS)
+    assert await harness.start(timeout=3.0) == pytest.approx(2 * boot_hook.RETRY_SECONDS)
     assert harness.causes == [
         english("application.exit_status", status=1),
         english("application.script_timeout", seconds=3),

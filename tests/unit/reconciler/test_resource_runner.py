@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from hasys.placement.start_order import StepState
-from hasys.reconciler.resource_runner import ResourceRunner
+from hasys.reconciler.groups.resource_runner import ResourceRunner
 from hasys.resources.driver import (
     Driver,
     DriverContext,

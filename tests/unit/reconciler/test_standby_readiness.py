@@ -10,9 +10,9 @@ import pytest
 
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.standby_readiness import FULL_CHECK_SECONDS, RECHECK_SECONDS, StandbyReadiness
-from hasys.reconciler.store_client import WatchBatch
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.monitoring.standby_readiness import FULL_CHECK_SECONDS, RECHECK_SECONDS, StandbyReadiness
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.reconciler.fakes import NODE, app, group

@@ -13,7 +13,7 @@ import pytest
 from hasys.api.client.caller_certificate_identity import Authenticator
 from hasys.api.schema.errors import Denied
 from hasys.model.errors import HasysError
-from hasys.reconciler.store_client import StoreClient
+from hasys.reconciler.cluster.store_client import StoreClient
 from hasys.v1 import api_pb2
 
 pytestmark = pytest.mark.anyio
@@ -64,7 +64,7 @@ def store_client(client: FakeApiClient) -> StoreClient:
 async def test_removed_node_logs_once_retries_and_resumes_when_added_again(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.reconciler.store_client.REMOVED_RETRY_SECONDS", 0.001)
+    monkeypatch.setattr("hasys.reconciler.cluster.store_client.REMOVED_RETRY_SECONDS", 0.001)
     client = FakeApiClient(*(not_a_member_error() for _ in range(6)))
     store = store_client(client)
     with caplog.at_level(logging.INFO):

@@ -18,13 +18,13 @@ from hasys.api.schema.kinds import Resource
 from hasys.guard.client import FenceReport, GuardUnavailable, OverrideReport
 from hasys.guard.protocol import StandbyGroup
 from hasys.model.adoption import AdoptionPhase
-from hasys.reconciler.guard_report_forwarder import GuardReporter
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.persistent_object_cache import DiskCache
-from hasys.reconciler.split_brain_record import SplitBrainRecorder
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.persistent_object_cache import DiskCache
+from hasys.reconciler.cluster.split_brain_record import SplitBrainRecorder
+from hasys.reconciler.cluster.store_client import AgentReport, WatchBatch
+from hasys.reconciler.guard.report_forwarder import GuardReporter
+from hasys.reconciler.guard.standby_groups_sender import StandbyGroupsSender, takeover_epoch
 from hasys.reconciler.state_sender_base import RETRY_SECONDS
-from hasys.reconciler.store_client import AgentReport, WatchBatch
-from hasys.reconciler.two_node_standby_groups_sender import StandbyGroupsSender, takeover_epoch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import has_message

@@ -9,8 +9,8 @@ import pytest
 
 from hasys.linux.drbd import VolumeDown
 from hasys.model.drbd_status import Peer, StatusParseError, Volume
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.volume_metrics import VolumeMetrics, VolumeSample, sample_volume
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.monitoring.volume_metrics import VolumeMetrics, VolumeSample, sample_volume
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 

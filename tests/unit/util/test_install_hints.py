@@ -12,8 +12,8 @@ from hasys.model.errors import Refused
 from hasys.modules.builtin import builtin_modules
 from hasys.util import install_hints
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import new_group_node_selection
-from hasys.workflows.modules import render_requirements
+from hasys.workflows.installation.modules import render_requirements
+from hasys.workflows.protection import node_selection
 
 
 @pytest.mark.parametrize(
@@ -40,11 +40,11 @@ def test_command_follows_the_package_manager_of_the_machine(
 async def test_requirement_names_the_command_of_the_node_that_fails_it(monkeypatch: pytest.MonkeyPatch) -> None:
     failed = pb.Operation(status=pb.OperationStatus(run=pb.RunResult(exited=True, exit_code=1)))
     probe = AsyncMock(return_value=pb.RunResult(exited=True, output="zypper\n"))
-    monkeypatch.setattr(new_group_node_selection, "run_operation", AsyncMock(return_value=failed))
-    monkeypatch.setattr(new_group_node_selection, "run_on_node", probe)
+    monkeypatch.setattr(node_selection, "run_operation", AsyncMock(return_value=failed))
+    monkeypatch.setattr(node_selection, "run_on_node", probe)
     requirements = render_requirements(builtin_modules()["mariadb"], {}, "db")
     with pytest.raises(Refused) as refusal:
-        await new_group_node_selection.check_server_requirements(AsyncMock(), ["n2"], requirements)
+        await node_selection.check_server_requirements(AsyncMock(), ["n2"], requirements)
     (message,) = iter_coded_messages(str(refusal.value))
     assert (message.code, message.arguments) == (
         "module_install.package_missing",

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.model.errors import NotFound, Unavailable
-from hasys.reconciler.quarantine_events import QuarantineReporter
+from hasys.reconciler.cluster.quarantine_events import QuarantineReporter
 from hasys.util import quarantine as quarantine_module
 from hasys.util.quarantine import NoSpace, Origin, Quarantine, disk_usage
 

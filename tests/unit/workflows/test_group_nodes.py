@@ -10,8 +10,14 @@ from hasys.api.schema.kinds import Resource
 from hasys.model.errors import Refused
 from hasys.modules.builtin import builtin_modules
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.group_nodes import GroupObjects, add_node, check_can_lose_node, parse_interfaces, remove_node
-from hasys.workflows.node_preparation import plan_preparation
+from hasys.workflows.membership.group_nodes import (
+    GroupObjects,
+    add_node,
+    check_can_lose_node,
+    parse_interfaces,
+    remove_node,
+)
+from hasys.workflows.membership.node_preparation import plan_preparation
 from tests.support.messages import pattern
 
 ETH0 = {"lo": ["127.0.0.1/8"], "eth0": ["192.0.2.15/24"]}

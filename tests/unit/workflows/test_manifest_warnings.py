@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.manifest_warnings import find_warnings
+from hasys.workflows.manifests.warnings import find_warnings
 from tests.support.cli.fake_cluster import web_group
 from tests.support.messages import starts_with_message
 

@@ -9,7 +9,7 @@ import pytest
 from hasys.model.errors import Refused, TimedOut
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import members
+from hasys.workflows.membership import members
 from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio

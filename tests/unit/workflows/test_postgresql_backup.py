@@ -13,8 +13,8 @@ from hasys.model.errors import Refused
 from hasys.model.postgresql_backup_actions import TAKE_OVER
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import postgresql_backup
-from hasys.workflows.postgresql_lookup import Database
+from hasys.workflows.postgresql import backup as postgresql_backup
+from hasys.workflows.postgresql.lookup import Database
 from tests.support.messages import pattern
 
 WRITER, READER = pb.PostgreSQLBackup(stanza="db"), pb.PostgreSQLBackup(stanza="db", read_only=True)

@@ -12,9 +12,9 @@ from hasys.model.errors import Refused
 from hasys.model.postgresql_restore import CANCEL_ACTION, COMMIT_ACTION, PREPARE_ACTION, RecoveryResult, RecoveryTarget
 from hasys.util import dataclass_json
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import postgresql_restore
-from hasys.workflows.postgresql_lookup import Database
-from hasys.workflows.postgresql_restore import Restore, choose_node
+from hasys.workflows.postgresql import restore as postgresql_restore
+from hasys.workflows.postgresql.lookup import Database
+from hasys.workflows.postgresql.restore import Restore, choose_node
 from tests.support.messages import has_message, pattern
 
 COMPLETE = RecoveryResult("full", "1", 3, "0/3000060")

@@ -11,7 +11,7 @@ from hasys.api.schema.manifest import load
 from hasys.resources.application.process import DEFAULT_PATH
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.program_check import SEARCH_PATH, find_missing_programs
+from hasys.workflows.manifests.program_check import SEARCH_PATH, find_missing_programs
 
 pytestmark = pytest.mark.anyio
 

@@ -10,10 +10,10 @@ from hasys.api.schema.kinds import ref_of
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Listener, Prerequisites, ServiceProfile, SingleFile
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.per_site_virtual_ips import GroupAddresses
-from hasys.workflows.protect import load_manifest
-from hasys.workflows.service_manifest import default_group_name, render_manifest
-from hasys.workflows.unprotect import describe_group, find_holder
+from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
+from hasys.workflows.protection.protect import load_manifest
+from hasys.workflows.protection.service_manifest import default_group_name, render_manifest
+from hasys.workflows.protection.unprotect import describe_group, find_holder
 from tests.support.messages import has_message
 
 ADDRESS = ip_interface("192.0.2.120/24")

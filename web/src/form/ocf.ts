@@ -1,5 +1,5 @@
 // The OCF resource agents of a cluster's nodes, and the check of resources against their metadata.
-// hasys/workflows/ocf_check.py applies the same rules to `hasys apply`.
+// hasys/workflows/manifests/ocf_check.py applies the same rules to `hasys apply`.
 import { useQueries, useQuery } from '@tanstack/react-query'
 import { hasCode, rpc } from '../api/client'
 import {

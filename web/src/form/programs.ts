@@ -1,4 +1,4 @@
-// Find the programs that the changes need and that a node does not have. hasys/workflows/program_check.py
+// Find the programs that the changes need and that a node does not have. hasys/workflows/manifests/program_check.py
 // applies the same rules to changes that need an approval.
 import { rpc } from '../api/client'
 import { Nodes } from '../generated/hasys/v1/api_pb'

@@ -30,7 +30,7 @@ from hasys.modules.definition import Module
 from hasys.modules.test_spec import parse_tests
 from hasys.modules.test_spec import values_for_test as lab_values
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
-from hasys.workflows.modules import (
+from hasys.workflows.installation.modules import (
     SITE_ADDRESS_KEY,
     check_requirements,
     execute_install,

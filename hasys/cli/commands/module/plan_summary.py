@@ -7,8 +7,8 @@ from hasys.api.schema.manifest import Manifests
 from hasys.cli.output.printing import print_message
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.module_rollback import SERVICE_KINDS
-from hasys.workflows.modules import InstallPlan
+from hasys.workflows.installation.modules import InstallPlan
+from hasys.workflows.installation.rollback import SERVICE_KINDS
 
 _SUBJECT_FIELDS = ("address", "path", "mount_point", "unit", "cluster")
 """The fields of a spec that say what a resource manages."""

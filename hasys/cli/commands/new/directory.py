@@ -20,14 +20,14 @@ from hasys.resources.config_file.content_encoding import to_stored_text
 from hasys.resources.config_file.managed_file import ManagedFile
 from hasys.resources.replicated_directory import mount_points
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
-from hasys.workflows.new_group_node_selection import select_replica_nodes
 from hasys.workflows.new_services.directory import (
     SingleFile,
     allows_split_brain,
     check_directory_nodes,
     render_manifest,
 )
-from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses
+from hasys.workflows.protection.node_selection import select_replica_nodes
+from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress, resolve_addresses
 
 
 def prepare(

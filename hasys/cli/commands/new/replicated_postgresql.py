@@ -13,7 +13,7 @@ from hasys.cli.cluster_context_selection import current_cluster_dir
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node.member_machine_verification import load_local_members
+from hasys.node.membership.machine_verification import load_local_members
 from hasys.node.new_services.postgresql import (
     check_source_is_primary,
     find_single_cluster,
@@ -23,9 +23,9 @@ from hasys.node.new_services.postgresql import (
 from hasys.resources.postgresql import local_instance_discovery as clusters
 from hasys.resources.postgresql import unlogged_table_preservation
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
-from hasys.workflows.new_group_node_selection import select_replica_nodes
 from hasys.workflows.new_services.replicated_postgresql import check_standbys, render_manifest
-from hasys.workflows.per_site_virtual_ips import parse_virtual_address, resolve_addresses
+from hasys.workflows.protection.node_selection import select_replica_nodes
+from hasys.workflows.protection.per_site_virtual_ips import parse_virtual_address, resolve_addresses
 
 ALONE_CHOICES = ("GoOn", "Wait")
 

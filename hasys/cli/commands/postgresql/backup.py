@@ -18,7 +18,7 @@ from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_backup_actions import read_only_message
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows import postgresql_backup as workflow
+from hasys.workflows.postgresql import backup as workflow
 
 _DURATIONS = ("full_every", "differential_every", "archive_timeout")
 

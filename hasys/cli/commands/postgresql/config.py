@@ -17,7 +17,7 @@ from hasys.cli.output.printing import output_option, print_json, print_message, 
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.model.postgresql_settings import Setting, SettingSource
-from hasys.workflows.postgresql_settings import Servers, change_settings, list_settings, set_sharing
+from hasys.workflows.postgresql.settings import Servers, change_settings, list_settings, set_sharing
 
 _node_option = click.option("--node", type=NODE, default="", help="Change the value of this server only.")
 

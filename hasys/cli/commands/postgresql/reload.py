@@ -8,7 +8,7 @@ from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo
-from hasys.workflows.postgresql_settings import Servers, reload_servers
+from hasys.workflows.postgresql.settings import Servers, reload_servers
 
 
 @click.command(short_help="Check and reload the configuration files.")

@@ -11,7 +11,7 @@ from hasys.cli.name_completion import DATABASE
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.postgresql_replication import ReplicationChange, change_replication
+from hasys.workflows.postgresql.replication import ReplicationChange, change_replication
 
 MODES, REMOTE_CHOICES = pb.PostgreSQLSpec.Replication.keys(), pb.PostgreSQLSpec.RemoteSynchronous.keys()
 

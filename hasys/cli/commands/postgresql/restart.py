@@ -9,7 +9,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
-from hasys.workflows.postgresql_restart import primary_to_restart, restart_pending
+from hasys.workflows.postgresql.restart import primary_to_restart, restart_pending
 
 
 @click.command(short_help="Apply pending restarts, one server at a time.")

@@ -22,8 +22,8 @@ from hasys.model.errors import Unavailable, Unknown
 from hasys.model.postgresql_backup_actions import read_only_message
 from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.postgresql_lookup import find_database
-from hasys.workflows.postgresql_restore import Restore, cancel_restores, choose_node, list_reachable_nodes
+from hasys.workflows.postgresql.lookup import find_database
+from hasys.workflows.postgresql.restore import Restore, cancel_restores, choose_node, list_reachable_nodes
 
 _LSN = re.compile(r"[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}")
 

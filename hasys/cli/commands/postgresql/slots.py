@@ -14,7 +14,7 @@ from hasys.cli.output.printing import output_option, print_json, print_message, 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
-from hasys.workflows.postgresql_lookup import database_not_found_message, find_database
+from hasys.workflows.postgresql.lookup import database_not_found_message, find_database
 
 
 @click.command(short_help="Show whether each replication slot survives a failover.")

@@ -13,7 +13,7 @@ from hasys.cli.output.printing import output_option, print_json, print_message, 
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
-from hasys.workflows.postgresql_lookup import database_not_found_message
+from hasys.workflows.postgresql.lookup import database_not_found_message
 
 
 @click.command(short_help="Show the replicas, their lag and the WAL archive.")

@@ -13,8 +13,8 @@ from hasys.cli.name_completion import DATABASE
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.model.major_upgrade_steps import Step, StepRequest
-from hasys.workflows import postgresql_upgrade as workflow
-from hasys.workflows.postgresql_upgrade import Target
+from hasys.workflows.postgresql import upgrade as workflow
+from hasys.workflows.postgresql.upgrade import Target
 
 
 @click.command(short_help="Upgrade to a newer major version, or roll back.")

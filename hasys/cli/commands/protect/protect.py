@@ -38,9 +38,10 @@ from hasys.node.protection.module_choice import (
     find_postgresql_directory,
 )
 from hasys.util.files import create_and_sync_file
-from hasys.workflows import modules, service_manifest
-from hasys.workflows import protect as workflow
-from hasys.workflows.per_site_virtual_ips import VirtualAddress
+from hasys.workflows.installation import modules
+from hasys.workflows.protection import protect as workflow
+from hasys.workflows.protection import service_manifest
+from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
 
 _PATH = click.Path(exists=True, resolve_path=True)
 

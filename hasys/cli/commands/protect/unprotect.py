@@ -13,7 +13,7 @@ from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.model.service_protection import Handback
-from hasys.workflows.unprotect import UnprotectPlan, plan_unprotect, unprotect_group
+from hasys.workflows.protection.unprotect import UnprotectPlan, plan_unprotect, unprotect_group
 
 
 @click.command()

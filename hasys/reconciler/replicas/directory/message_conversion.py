@@ -17,9 +17,9 @@ from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import parse_rate
 from hasys.model.in_sync_set import Add, Begin, CopySet, Drop, GiveBack, Report, Settle
-from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.in_memory_object_cache import ObjectCache
-from hasys.reconciler.store_client import StoreClient, set_reported_prose
+from hasys.reconciler.cluster.batched_report_sender import Reporter
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import StoreClient, set_reported_prose
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.postgresql.interfaces import ReplicaState as DatabaseState

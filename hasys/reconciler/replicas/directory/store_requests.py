@@ -31,7 +31,7 @@ from hasys.model.in_sync_set import (
     Settle,
     resolve_divergence,
 )
-from hasys.reconciler.fence_plan_builder import ref_of
+from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.replicas import standalone_flag
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext

@@ -30,7 +30,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.in_sync_set import CopySet
 from hasys.model.message_codes import SAME
-from hasys.reconciler.fence_plan_builder import ref_of
+from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.spare_worker import SpareWorker

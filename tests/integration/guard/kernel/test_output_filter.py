@@ -19,7 +19,7 @@ from hasys.guard.address_filter import EGRESS_HOOK_VARIABLE, AddressFilter, Leas
 from hasys.guard.nft import Nft
 from hasys.guard.nft_elements import NftElements
 from hasys.linux.netlink import RouteNetlink
-from hasys.reconciler.output_filter_detection import OutputFilterDetector
+from hasys.reconciler.guard.output_filter_detection import OutputFilterDetector
 from hasys.resources.virtual_ip.announce import Announcer
 from tests.proofs import proves
 from tests.support.lab.guard_rig import ENTRIES, PEER4, PEER6, VIP4, VIP6, GuardRig, Namespace, pinging, until

@@ -11,8 +11,8 @@ import pytest
 
 from hasys import __version__
 from hasys.model.errors import Refused, Unavailable
-from hasys.reconciler.delegated_operations import RECORD_GROUP, CommandExecutor
-from hasys.reconciler.store_client import AgentReport
+from hasys.reconciler.cluster.store_client import AgentReport
+from hasys.reconciler.host.delegated_operations import RECORD_GROUP, CommandExecutor
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles

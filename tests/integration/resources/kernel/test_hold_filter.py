@@ -11,8 +11,8 @@ from contextlib import ExitStack, closing
 import pytest
 
 from hasys.guard.nft import Nft
-from hasys.reconciler import connection_hold_filter
-from hasys.reconciler.connection_hold_filter import Hold, HoldFilter, HoldMode, hold_table_name
+from hasys.reconciler.network import connection_hold_filter
+from hasys.reconciler.network.connection_hold_filter import Hold, HoldFilter, HoldMode, hold_table_name
 from hasys.resources.virtual_ip.busy_connections import Activity, read_activity
 from tests.proofs import proves
 from tests.support.lab.guard_rig import Namespace, until

@@ -14,8 +14,8 @@ import pytest
 
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.monitors.script import ScriptCheck
-from hasys.reconciler import role_follower
-from hasys.reconciler.role_follower import RoleDependencies, RoleFollower
+from hasys.reconciler.groups import role_follower
+from hasys.reconciler.groups.role_follower import RoleDependencies, RoleFollower
 from hasys.resources import role_scripts
 from hasys.resources.application.cgroup import KEPT_DIR, Cgroup
 from hasys.resources.command import CommandDriver

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.config import Member
-from hasys.node.ca_distribution import CaSurvey
+from hasys.node.certificates.ca_distribution import CaSurvey
 from hasys.node.doctor.ca_key import evaluate_survey
 from hasys.node.doctor.host_checks import GOOD, WARN
 from tests.support.messages import has_message

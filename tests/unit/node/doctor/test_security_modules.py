@@ -10,11 +10,11 @@ import pytest
 from hasys.directories.fuse import mount
 from hasys.linux import selinux
 from hasys.model.errors import Refused
-from hasys.node import replica_labels
 from hasys.node.doctor import apparmor, audit_log, confined_services
 from hasys.node.doctor import selinux as checks
 from hasys.node.doctor.confined_services import ProtectedGroup, parse_denials
 from hasys.node.doctor.host_checks import GOOD, WARN
+from hasys.node.recovery import replica_labels
 from tests import ROOT
 from tests.support.fake_selinux import FakeSelinux, label
 

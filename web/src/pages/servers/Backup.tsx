@@ -9,7 +9,7 @@ import { useAdminServer } from './hooks'
 import { Bullets, Failure, JobPage, ServerNote } from './parts'
 import classes from './Servers.module.css'
 
-/** The same as in hasys/node/backup_encryption.py. */
+/** The same as in hasys/node/recovery/backup_encryption.py. */
 const MIN_PASSPHRASE_LENGTH = 12
 const PASSPHRASE_OPTION = ['--passphrase-file', 'passphrase']
 const encode = (text: string) => new TextEncoder().encode(text)

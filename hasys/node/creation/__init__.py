@@ -1,0 +1,1 @@
+"""Create a cluster on this machine, as ``hasys init`` does."""

@@ -1,0 +1,135 @@
+"""The systemd services of the web manager and the notifier."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused
+from hasys.model.manager_protection import MANAGER_UNIT, SETTINGS_FILE
+from hasys.node import systemd
+from hasys.node.installation import unit_files
+from hasys.node.systemd import UNIT_DIR
+from hasys.workflows.progress import ProgressCallback
+
+
+@dataclass(frozen=True, slots=True)
+class SandboxedService:
+    """A systemd service that runs as a user of its own and can write only to /var/lib/NAME."""
+
+    name: str
+    description: str
+
+    @property
+    def unit(self) -> str:
+        return f"{self.name}.service"
+
+    def render_unit(self, arguments: list[str], certificate: tuple[Path, Path] | None = None) -> str:
+        """Return the unit that runs hasys with these arguments."""
+        command = [sys.executable, "-P", "-m", "hasys", *arguments]
+        credentials, tls_options = "", ""
+        if certificate is not None:  # The service user cannot read root's files, so systemd passes them in.
+            credentials = f"LoadCredential=page.crt:{certificate[0]}\nLoadCredential=page.key:{certificate[1]}\n"
+            tls_options = " --certificate ${CREDENTIALS_DIRECTORY}/page.crt --key ${CREDENTIALS_DIRECTORY}/page.key"
+        text = f"""\
+[Unit]
+Description=hasys {self.description}
+Wants=network-online.target
+After=network-online.target
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+SyslogIdentifier={self.name}
+ExecStart={shlex.join(command).replace("%", "%%")}{tls_options}
+{credentials}Restart=always
+RestartSec=1s
+DynamicUser=yes
+StateDirectory={self.name}
+StateDirectoryMode=0700
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=read-only
+PrivateTmp=yes
+PrivateDevices=yes
+ProtectKernelTunables=yes
+ProtectKernelModules=yes
+ProtectControlGroups=yes
+RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
+MemoryMax=1G
+
+[Install]
+WantedBy=multi-user.target
+"""
+        return unit_files.with_checksum_header(self.unit, text)
+
+    def start(self, text: str, on_progress: ProgressCallback, on_warning: ProgressCallback) -> None:
+        """Write the unit, enable it and start it. A running service is restarted."""
+        self._check_not_protected()
+        if not os.access(UNIT_DIR, os.W_OK):
+            raise Refused(
+                msg(
+                    "install.root_required", "cannot write to {directory}; run this command as root", directory=UNIT_DIR
+                )
+            )
+        if "\nLoadCredential=" in text and not systemd.knows_setting("LoadCredential"):
+            raise Refused(
+                msg(
+                    "install.no_load_credential",
+                    "this systemd cannot pass a certificate to a service (LoadCredential=); omit --certificate and "
+                    "--key, or run the web manager on a machine with systemd 247 or later",
+                )
+            )
+        unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), on_warning)
+        was_running = systemd.is_active(self.unit)
+        systemd.enable_and_start(self.unit)
+        if was_running:  # Even with an unchanged unit, because systemd reads the certificate files only at a start.
+            systemd.restart(self.unit)
+        on_progress(
+            msg("install.service_started", "{unit} is running; view its log with: journalctl -u {unit}", unit=self.unit)
+        )
+
+    def remove(self, on_progress: ProgressCallback) -> None:
+        """Stop the service and remove its unit."""
+        self._check_not_protected()
+        file = UNIT_DIR / self.unit
+        if not file.exists():
+            on_progress(
+                msg("install.service_not_found", "{unit} not found in {directory}", unit=self.unit, directory=UNIT_DIR)
+            )
+            return
+        if not os.access(UNIT_DIR, os.W_OK):
+            raise Refused(
+                msg(
+                    "install.root_required", "cannot write to {directory}; run this command as root", directory=UNIT_DIR
+                )
+            )
+        if systemd.is_running():
+            systemd.stop_and_disable(self.unit, [self.unit], systemd.TIMEOUT_SECONDS)
+        file.unlink()
+        if systemd.is_running():
+            systemd.reload()
+        on_progress(
+            msg(
+                "install.service_removed",
+                "stopped and removed {unit}; its data remains in /var/lib/{name}",
+                unit=self.unit,
+                name=self.name,
+            )
+        )
+
+    def _check_not_protected(self) -> None:
+        if self.unit == MANAGER_UNIT and Path(SETTINGS_FILE).exists():
+            raise Refused(
+                msg(
+                    "manager_protection.in_group",
+                    "the web manager is protected, so its group controls this service; run 'hasys manager unprotect' "
+                    "first",
+                )
+            )

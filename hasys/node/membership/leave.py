@@ -1,0 +1,145 @@
+"""Take this machine out of its cluster: move its groups away, end its membership and delete its data."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from contextlib import suppress
+from dataclasses import replace
+
+from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError, Refused
+from hasys.node.certificates.renewal import find_local_ca
+from hasys.node.installation.systemd_unit_installer import remove_drop_ins, remove_service
+from hasys.node.membership import invitations
+from hasys.util import grpc_event_loop
+from hasys.util.quarantine import Quarantine
+from hasys.util.role_lock import RoleLock
+from hasys.workflows.membership.members import evacuate_and_remove
+from hasys.workflows.progress import ProgressCallback
+
+MEMBERSHIP_QUERY_SECONDS = 3.0
+
+
+def check_quarantine_empty(config: NodeConfig) -> None:
+    """Raise :class:`Refused` if the member has quarantined data. Call this before :func:`leave_cluster`."""
+    if entries := Quarantine(config.quarantine_index_dir).entries():
+        raise Refused(
+            msg(
+                "leave.quarantine_not_empty",
+                "{node} still has quarantined data ({names}); export what you need with 'hasys quarantine "
+                "export', and remove it with 'hasys quarantine delete'",
+                node=config.name,
+                names=", ".join(entry.id for entry in entries),
+            )
+        )
+
+
+async def was_removed(config: NodeConfig, timeout: float = MEMBERSHIP_QUERY_SECONDS) -> bool:
+    """Return whether the cluster reports that this node is no longer a member. Without a response, return False."""
+    from hasys.api.client import Client
+    from hasys.api.client.context import from_node_config, targets_of
+    from hasys.api.schema.errors import NotAMember
+
+    # The server of a removed node only reports that it is unavailable, so the other voters are queried.
+    servers = targets_of(member for member in config.voters if member.name != config.name)
+    if not servers:
+        return False
+    try:
+        async with asyncio.timeout(timeout), Client(replace(from_node_config(config), servers=servers)) as client:
+            await client.list("Cluster", timeout=timeout)  # A server denies every request of a removed node.
+    except (HasysError, OSError) as e:
+        return isinstance(e, NotAMember)
+    return False
+
+
+def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
+    """End the membership, remove the service, and delete the keys and data. An interrupted call can be repeated."""
+    is_member = not grpc_event_loop.run(was_removed(config))
+    # Only a member can query the other servers.
+    ca_has_copy = is_member and grpc_event_loop.run(_is_ca_on_another_server(config))
+    if is_member:
+        grpc_event_loop.run(_remove_from_cluster(config, on_progress))
+    remove_service(config, on_progress)
+    if RoleLock(config.run_dir, "store").is_held() or RoleLock(config.run_dir, "agent").is_held():
+        raise Refused(
+            msg(
+                "leave.still_running",
+                "{node} is no longer a member but is still running on this machine; stop it, then run 'hasys "
+                "leave' again",
+                node=config.name,
+            )
+        )
+    remove_drop_ins(config)
+    if ca_has_copy:
+        shutil.rmtree(config.path.parent.parent / "ca")
+    _remove_member_files(config, on_progress)
+
+
+async def _is_ca_on_another_server(config: NodeConfig) -> bool:
+    """Return whether this machine has the CA key and another server confirms that it has the key too."""
+    from hasys.node.certificates.ca_distribution import survey_servers
+
+    return find_local_ca(config) is not None and bool((await survey_servers(config)).holders)
+
+
+async def _remove_from_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
+    """Drain this node and remove its membership. If either step fails, undrain the node again."""
+    from hasys.api.client import Client, load_context
+    from hasys.api.schema.errors import NotAMember
+
+    name, settings = config.name, config.path.parent.parent / "client" / "client.yaml"
+    client_context = load_context(settings)
+    if client_context.certificate.resolve() == config.certificate.resolve():
+        raise Refused(
+            msg(
+                "leave.no_admin_certificate",
+                "{node} has no administrator certificate; run 'hasys member remove {node} --update-groups' on a "
+                "server, then 'hasys leave' here again",
+                node=name,
+            )
+        )
+    try:
+        async with Client(client_context) as client:
+            was_member = await evacuate_and_remove(client, name, on_progress)
+    except NotAMember:  # The cluster rejects the administrator's certificate of a removed server.
+        return
+    if was_member:
+        on_progress(
+            msg(
+                "leave.membership_ended", "{node} is no longer a member of {cluster}", node=name, cluster=config.cluster
+            )
+        )
+
+
+def _remove_member_files(config: NodeConfig, on_progress: ProgressCallback) -> None:
+    """Remove the member directory and, unless the CA is on this machine, the client settings.
+
+    A CA that is still present may be the only copy, so it is kept.
+    """
+    member_dir = config.path.parent
+    cluster_dir = member_dir.parent
+    shutil.rmtree(member_dir)
+    if (cluster_dir / "ca").exists():
+        on_progress(
+            msg(
+                "leave.removed_ca_kept",
+                "removed {member_dir}; {cluster_dir} still contains the CA, because no other server confirmed that it "
+                "has the key; check that with 'hasys doctor' on a server before you delete the directory",
+                member_dir=member_dir,
+                cluster_dir=cluster_dir,
+            )
+        )
+        return
+    shutil.rmtree(cluster_dir / "client", ignore_errors=True)
+    invitations.remove_files(cluster_dir)
+    with suppress(OSError):
+        cluster_dir.rmdir()
+    on_progress(
+        msg(
+            "leave.removed",
+            "removed {member_dir}; no files of the cluster remain on this machine",
+            member_dir=member_dir,
+        )
+    )

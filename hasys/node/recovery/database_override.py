@@ -1,0 +1,64 @@
+"""Check the databases of a group before an operator overrides the quorum."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
+from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.errors import Refused
+from hasys.reconciler.cluster import persistent_object_cache
+from hasys.reconciler.replicas import two_node_record_file
+
+
+def check_can_be_promoted(config: NodeConfig, group: str) -> None:
+    """Raise ``Refused`` if the group has a database that cannot become the primary without a majority.
+
+    A promotion changes the replica record. Only under a two-node policy can a node do that without the store.
+    """
+    objects = [] if config.policy else persistent_object_cache.read_objects(config)
+    if any(obj.postgresql.metadata.group == group for obj in objects):
+        raise Refused(
+            msg(
+                "local_override.database_needs_majority",
+                "{group} has a replicated PostgreSQL database, which cannot be promoted without a majority; "
+                "start another member, or see 'hasys docs quorum-loss'",
+                group=group,
+            )
+        )
+
+
+def check_in_sync(config: NodeConfig, group: str) -> None:
+    """Raise ``Refused`` if this node knows that its replica of one of the group's databases lacks commits."""
+    for record in _read_records(config, group).values():
+        if not record.can_serve(config.name):
+            raise Refused(
+                msg(
+                    "local_override.database_outdated",
+                    "the replica on {node} is not in sync; start {primary}, or give up the commits that only "
+                    "{primary} has with 'hasys failover {group} --force --accept-loss --to {node}'",
+                    node=config.name,
+                    primary=record.primary,
+                    group=group,
+                )
+            )
+
+
+def end_wait_for_handover(config: NodeConfig, group: str) -> bool:
+    """Let the databases of a group that this node already holds start without their handover.
+
+    Return whether a database was waiting, which happens if the other node failed in the middle of a move.
+    """
+    waiting = [path for path, record in _read_records(config, group).items() if record.owner != config.name]
+    for path in waiting:
+        two_node_record_file.override_marker(path).touch(mode=0o600)
+    return bool(waiting)
+
+
+def _read_records(config: NodeConfig, group: str) -> dict[Path, ReplicaRecord]:
+    """Return this node's copies of the group's replica records, by their files."""
+    objects = persistent_object_cache.read_objects(config) if config.policy else []
+    databases = (obj.postgresql for obj in objects if obj.postgresql.metadata.group == group)
+    paths = (two_node_record_file.record_path(config.data_dir, database) for database in databases)
+    return {path: two_node_record_file.read(path).record for path in paths}

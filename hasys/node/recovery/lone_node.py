@@ -1,0 +1,42 @@
+"""Stop or restart the groups of a node that systemd runs, while there is no majority to do so."""
+
+from __future__ import annotations
+
+import asyncio
+
+from hasys.config import NodeConfig
+from hasys.guard.client import GuardUnavailable, connect
+from hasys.model.coded_messages import msg
+from hasys.node import systemd
+from hasys.node.installation.systemd_unit_installer import role_unit_name
+from hasys.node.recovery.quorum_override import POLL_SECONDS
+from hasys.workflows.progress import with_timeout
+
+_FENCE_TIMEOUT_SECONDS = 120.0
+
+
+def restart_agent(config: NodeConfig) -> None:
+    """Restart the agent, which adopts the running resources and tries the failed ones again."""
+    systemd.restart(role_unit_name(config, "agent"))
+
+
+def fence_groups(config: NodeConfig) -> None:
+    """Stop the agent, and wait until the guard has fenced every group for that reason. Raises ``TimedOut``.
+
+    Without a majority, stopping the node's service hands nothing over, and would leave the programs running and the
+    disks mounted.
+    """
+    unit = role_unit_name(config, "agent")
+    systemd.stop(unit, [unit], systemd.TIMEOUT_SECONDS)
+    timeout = config.initial_cluster_timing().agent_grace + _FENCE_TIMEOUT_SECONDS
+    pending = msg("lone_node.fence_pending", "the groups are not fenced yet; see 'hasys logs'")
+    asyncio.run(with_timeout(timeout, _wait_until_fenced(config), lambda: pending))
+
+
+async def _wait_until_fenced(config: NodeConfig) -> None:
+    try:
+        async with connect(config.guard_socket) as guard:
+            while any(group["planned"] for group in (await guard.status())["groups"]):  # noqa: ASYNC110
+                await asyncio.sleep(POLL_SECONDS)
+    except GuardUnavailable:
+        return  # The guard fences what is left when it starts again.

@@ -1,0 +1,1 @@
+"""Keep a member's processes running, and stop them in order."""

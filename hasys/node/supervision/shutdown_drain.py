@@ -1,0 +1,219 @@
+"""Move a node's groups to other nodes before it shuts down, with a single drain operation that has a time limit."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
+from hasys.config import NodeCommand, NodeConfig
+from hasys.config.arbiter import NFS, SMB
+from hasys.guard import arbiter_worker
+from hasys.guard import client as guard
+from hasys.model.coded_messages import concat, msg, restore_codes
+from hasys.model.errors import HasysError, TimedOut, Unavailable, Unknown
+from hasys.node import systemd
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import run_operation
+from hasys.workflows.progress import ProgressCallback
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+
+DRAIN_REASON = "shutdown"
+"""A drain with this reason ends automatically when the node is back."""
+
+_CONNECT_TIMEOUT_SECONDS = 5.0
+"""Time limit for finding a server that knows which groups run on this node."""
+_TIMEOUT_MARGIN_SECONDS = 10.0
+"""Added to the longest stop timeout to allow for the start on the other node and for a lost datagram."""
+_GUARD_TIMEOUT_SECONDS = 1.0
+_POLL_SECONDS = 1.0
+"""Interval between two checks whether the cluster still has a majority."""
+
+
+def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
+    """Drain this node within the longest stop timeout of its groups, then run its common stop command.
+
+    The results are passed to ``on_progress``. A failure is not raised, so that the shutdown continues.
+    """
+    try:
+        result = asyncio.run(_drain_or_wait_for_fence(config, on_progress))
+        on_progress(msg("hand_over.result", "hand-over: {message}", message=result))
+    except HasysError as error:
+        on_progress(msg("hand_over.failed", "hand-over failed, stopping anyway: {error}", error=error))
+        with suppress(HasysError):
+            asyncio.run(_demote_if_fenced(config, on_progress))
+    if config.common_stop is not None:
+        on_progress(
+            msg(
+                "hand_over.common_stop_result",
+                "common stop: {message}",
+                message=_run_common_stop_command(config.common_stop),
+            )
+        )
+    if config.arbiter is not None and config.arbiter.kind in (NFS, SMB) and systemd.is_shutting_down():
+        arbiter_worker.release_share(config.run_dir, arbiter_worker.request_timeout(config))
+
+
+async def _demote_if_fenced(config: NodeConfig, on_progress: ProgressCallback) -> None:
+    from hasys.node.supervision.shutdown_demotion import demote_commands, find_commands
+
+    if (commands := find_commands(config)) and not await _read_remaining_leases(config):
+        await demote_commands(config, commands, on_progress)
+
+
+def _run_common_stop_command(stop_command: NodeCommand) -> str:
+    """Run the node's shutdown hook (``commonStop`` in node.yaml) and return a description of the result."""
+    try:
+        result = subprocess.run(
+            stop_command.command, stdin=subprocess.DEVNULL, timeout=stop_command.timeout, check=False
+        )
+    except subprocess.TimeoutExpired:
+        return msg("hand_over.common_stop_timeout", "timed out after {seconds:g} s", seconds=stop_command.timeout)
+    except OSError as e:
+        return f"{stop_command.command[0]}: {e.strerror}"
+    return msg("hand_over.common_stop_exit", "exit status {status}", status=result.returncode)
+
+
+async def _drain_or_wait_for_fence(config: NodeConfig, on_progress: ProgressCallback) -> str:
+    """Drain the node. Without a majority, keep trying until the leases have ended and the guard has fenced the groups.
+
+    The guard stops next, so nothing would end the programs of a group whose lease is still valid now. In a two-node
+    cluster, a lease does not end with the majority.
+    """
+    clock, deadline = asyncio.get_running_loop().time, None
+    while True:
+        try:
+            return await _drain_node(config, on_progress)
+        except (Unavailable, Unknown) as error:
+            if config.policy or isinstance(error, TimedOut):
+                raise
+            leases: list[float] = []
+            with suppress(HasysError):
+                leases = await _read_remaining_leases(config)
+            if not leases or (deadline is not None and clock() > deadline):
+                raise
+            deadline = deadline or clock() + max(leases) + _TIMEOUT_MARGIN_SECONDS
+        await asyncio.sleep(_POLL_SECONDS)
+
+
+async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
+    """Drain the node and return a description of the result."""
+    async with _create_client(config) as cluster:
+        try:
+            async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
+                groups, stop_timeout = await _held_groups_and_stop_timeout(cluster, config.name)
+        except TimeoutError:
+            raise Unavailable(msg("hand_over.no_quorum", "the cluster has no quorum")) from None
+        _extend_shutdown_timeout(
+            stop_timeout + _TIMEOUT_MARGIN_SECONDS + (config.common_stop.timeout if config.common_stop else 0.0),
+            on_progress,
+        )
+        spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=config.name, reason=DRAIN_REASON)
+        operation = await _drain_or_abort_on_quorum_loss(cluster, config, spec, stop_timeout + _TIMEOUT_MARGIN_SECONDS)
+        result = restore_codes(operation.status.message, operation.status.codes) or operation.status.state
+        return (
+            concat(", ".join(groups), ": ", result)
+            if groups
+            else msg("hand_over.no_groups", "no group is running on this node")
+        )
+
+
+async def _drain_or_abort_on_quorum_loss(
+    cluster: Client, config: NodeConfig, spec: pb.OperationSpec, timeout: float
+) -> pb.Operation:
+    """Run the operation that moves this node's groups away before a shutdown, and wait for it to complete.
+
+    Raise ``Unavailable`` once it can no longer complete and has nothing left to stop.
+
+    When all nodes shut down together, the others may leave first and take the majority with them. No leader then
+    records the end of the operation.
+    """
+    drain = asyncio.create_task(run_operation(cluster, spec, timeout))
+    abandon = asyncio.create_task(_wait_until_idle_without_majority(cluster, config))
+    try:
+        await asyncio.wait((drain, abandon), return_when=asyncio.FIRST_COMPLETED)
+        if drain.done():
+            return drain.result()
+        abandon.result()
+        raise Unavailable(msg("hand_over.no_quorum", "the cluster has no quorum"))
+    finally:
+        drain.cancel()
+        abandon.cancel()
+        await asyncio.gather(drain, abandon, return_exceptions=True)
+
+
+async def _wait_until_idle_without_majority(cluster: Client, config: NodeConfig) -> None:
+    """Return when the majority has been gone for a while and the guard no longer lets any group run."""
+    clock = asyncio.get_running_loop().time
+    last_majority = clock()
+    while True:
+        await asyncio.sleep(_POLL_SECONDS)
+        if await _has_majority(cluster):
+            last_majority = clock()
+        elif clock() - last_majority >= _CONNECT_TIMEOUT_SECONDS and not await _guard_permits_any_group(config):
+            return
+
+
+async def _has_majority(cluster: Client) -> bool:
+    try:
+        return (await cluster.status(timeout=_POLL_SECONDS)).cluster.quorum
+    except HasysError:
+        return False
+
+
+async def _guard_permits_any_group(config: NodeConfig) -> bool:
+    """Return whether the guard still lets a group run on this node.
+
+    In a two-node cluster a lease outlives the majority, and a graceful stop that has begun must get its full time.
+    """
+    try:
+        return bool(await _read_remaining_leases(config))
+    except HasysError:
+        return True
+
+
+async def _read_remaining_leases(config: NodeConfig) -> list[float]:
+    """Return the seconds that remain of the lease of each group that the guard lets run."""
+    async with guard.connect(config.guard_socket, timeout=_GUARD_TIMEOUT_SECONDS) as client:
+        status = await client.status()
+    return [group["remaining_ms"] / 1000 for group in status["groups"] if group["permitted"] or group["remaining_ms"]]
+
+
+def _extend_shutdown_timeout(needed_seconds: float, on_progress: ProgressCallback) -> None:
+    try:
+        systemd.extend_shutdown_timeout(needed_seconds)
+    except HasysError as error:
+        on_progress(
+            msg(
+                "hand_over.timeout_not_extended",
+                "hand-over: a system shutdown may interrupt it after 30 min: {error}",
+                error=error,
+            )
+        )
+
+
+def _create_client(config: NodeConfig) -> Client:
+    from hasys.api.client import Client, from_node_config
+
+    return Client(from_node_config(config))
+
+
+async def _held_groups_and_stop_timeout(cluster: Client, node: str) -> tuple[list[str], float]:
+    """Return the groups that this node holds or is releasing, and their longest stop time in seconds."""
+    response = await cluster.list("Group")
+    groups = [o.group for o in response.objects]
+    local = [g for g in groups if node in (g.status.assignment.node, g.status.assignment.previous_node)]
+    longest = max(
+        ((seconds(g.spec.failover.stop_timeout) or 60.0) + _connection_drain_seconds(g) for g in local), default=0.0
+    )
+    return sorted(g.metadata.name for g in local), longest
+
+
+def _connection_drain_seconds(group: pb.Group) -> float:
+    """Return how long the clients of a farm instance may stay connected to this node, or 0 for any other group."""
+    return duration_field_seconds(group.spec.farm, "drain") if group.metadata.owner else 0.0

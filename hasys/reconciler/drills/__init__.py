@@ -1,0 +1,1 @@
+"""Schedule and coordinate drills on this node."""

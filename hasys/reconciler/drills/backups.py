@@ -1,0 +1,55 @@
+"""Restore the latest backups of the databases in a drill, and record the outcome as steps of its report."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from datetime import datetime
+from pathlib import Path
+from subprocess import SubprocessError
+
+import anyio
+
+from hasys.api.schema.protobuf_time_conversion import duration, seconds
+from hasys.drill.agent_messages import Outcome
+from hasys.model.coded_messages import msg
+from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.errors import HasysError
+from hasys.reconciler.cluster.store_client import set_reported_prose
+from hasys.resources.postgresql.replica import PostgresReplica
+from hasys.util.quarantine import NoSpace
+from hasys.v1 import objects_pb2 as pb
+
+
+async def restore_backup(
+    database: pb.PostgreSQL,
+    replica: PostgresReplica,
+    record: ReplicaRecord,
+    report: pb.DrillReport,
+    stack: AsyncExitStack,
+) -> Mapping[Path, Path] | None:
+    """Restore the latest backup until ``stack`` is closed, and return the directories that replace the replica's.
+
+    Return None if the backup cannot be restored, which fails the drill. Raise ``NoSpace``, which says nothing about it.
+    """
+    step = report.steps.add(group=database.metadata.group, kind="Backup", name=database.metadata.name)
+    step.outcome, started = Outcome.FAILED, anyio.current_time()
+    try:
+        restored = await stack.enter_async_context(replica.drill_restorer.restore(record))
+    except NoSpace:
+        raise
+    except (HasysError, OSError, SubprocessError) as e:
+        set_reported_prose(step, message=str(e))
+        return None
+    result = restored.result
+    step.outcome = Outcome.OK
+    step.took.CopyFrom(duration(round(anyio.current_time() - started, 3)))
+    message = msg(
+        "agent.drill_backup_restored", "backup {label}, recovered to LSN {lsn}", label=result.backup, lsn=result.lsn
+    )
+    set_reported_prose(step, message=message)
+    if result.last_commit:
+        age = time.time() - datetime.fromisoformat(result.last_commit).timestamp()
+        report.data_age.CopyFrom(duration(round(max(age, seconds(report.data_age)), 1)))
+    return restored.directories

@@ -1,0 +1,468 @@
+"""Coordinate a drill on this node: clone the groups' data, run their resources, and discard everything.
+
+The work is done by separate processes (see :mod:`hasys.drill`). When a group really starts on this node, they are
+killed immediately and the start does not wait for them. The directories are listed in a file before they are cloned, so
+that the next agent can clean up if this one is killed.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import anyio
+from anyio import to_thread
+from anyio.abc import Process
+
+from hasys.api.schema.kinds import kind_name, wrap
+from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.protobuf_time_conversion import duration, event_time, seconds
+from hasys.drill import agent_messages
+from hasys.drill.clone import CLONE_SUBDIR
+from hasys.model import cluster_level
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import HasysError, Refused
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.cluster.store_client import set_reported_prose
+from hasys.reconciler.drills.backups import restore_backup
+from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaChangedDuringFreeze
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.drill_behavior import drill_obstacle
+from hasys.resources.postgresql import standby_backup_session
+from hasys.resources.postgresql.replica import PostgresReplica
+from hasys.resources.postgresql.standby_backup_session import BaseBackup
+from hasys.store.record_conversion import replica_record_of
+from hasys.util import dataclass_json
+from hasys.util.files import ensure_private_directory, replace_file
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+DIRECTORY_NAME = "drill"
+"""The name of the drill's cgroup, and of its directory below the node's run directory."""
+MAX_CLONE_ATTEMPTS = 5
+"""The number of attempts to clone directories that keep changing."""
+CLEANUP_RETRY_SECONDS = 0.5, 5.0
+"""The delays between attempts to remove clones. Clones that remain use disk space until the next drill."""
+_LOW_IO_PRIORITY = ("ionice", "-c", "2", "-n", "7", "-t")
+"""A command prefix that gives other processes priority on the disk."""
+
+
+class DrillInconclusive(Refused):
+    """A drill started but ended for a reason that says nothing about the group."""
+
+
+@dataclass
+class Drill:
+    """The state of one drill, from its preliminary checks to its end."""
+
+    groups: Sequence[str]
+    objects: Sequence[pb.Object]
+    directories: dict[str, str]
+    """Maps the path of each replicated directory to its group."""
+    report: pb.DrillReport
+    clones: list[str] = field(default_factory=list)
+    """All directories that are cloned."""
+    restored: list[pb.PostgreSQL] = field(default_factory=list)
+    """The databases that start from a backup instead of a clone."""
+    scope: anyio.CancelScope = field(default_factory=anyio.CancelScope)
+    abort_reason: str = ""
+    """The reason why the drill was aborted, or ""."""
+
+
+class DrillCoordinator:
+    """Runs drills on this node, one at a time."""
+
+    def __init__(
+        self,
+        node: str,
+        base_cgroup: Cgroup,
+        cache: ObjectCache,
+        freeze: Callable[[str], AbstractAsyncContextManager[float]],
+        open_replica: Callable[[pb.PostgreSQL], Awaitable[PostgresReplica]],
+        run_dir: Path,
+        data_dir: Path,
+    ) -> None:
+        """Create the coordinator.
+
+        ``freeze`` returns a context in which this node's replica of a group's directories does not change, and which
+        yields the age of the data. ``open_replica`` returns this node's replica of a database.
+        """
+        self._node, self._cache, self._freeze, self._open_replica = node, cache, freeze, open_replica
+        self._cgroup = Cgroup(base_cgroup.path / DIRECTORY_NAME)
+        self._directory = run_dir / DIRECTORY_NAME
+        self._clone_list = data_dir / "drill.json"
+        self._interrupted_message = msg(
+            "agent.drill_killed", "the drill was interrupted because its processes on {node} were terminated", node=node
+        )
+        self._lock = anyio.Lock()
+        self._running: Drill | None = None
+        self._ready = anyio.Event()
+
+    # ------------------------------------------------------------ public interface
+    def abort_for_group_start(self, group: str) -> None:
+        """Abort any running drill because ``group`` is starting on this node. This does not block."""
+        if (running := self._running) is not None and not running.abort_reason:
+            running.abort_reason = msg(
+                "agent.drill_preempted",
+                "the drill was aborted because {group} is starting on {node}",
+                group=group,
+                node=self._node,
+            )
+            self._cgroup.kill()
+            running.scope.cancel()
+
+    async def run(self, groups: Sequence[str], timeout: float, from_backup: bool = False) -> pb.DrillReport:
+        """Run a drill to completion, clean up after it, and return its report.
+
+        With ``from_backup``, each database that has a backup repository starts from its latest backup.
+
+        Raises ``Refused`` if the drill cannot run, and ``DrillInconclusive`` if it ended for a reason unrelated to the
+        groups.
+        """
+        if self._lock.locked():
+            raise Refused(msg("agent.drill_busy", "another drill is running on {node}", node=self._node))
+        async with self._lock:
+            drill, result = self._prepare(groups), pb.DrillReport()
+            drill.restored = _find_databases_with_backups(drill) if from_backup else []
+            self._running = drill
+            try:
+                with drill.scope:
+                    result = await self._run_with_timeout(drill, timeout)
+            except anyio.BrokenResourceError as e:
+                raise DrillInconclusive(drill.abort_reason or self._interrupted_message) from e
+            except (HasysError, OSError) as e:
+                raise DrillInconclusive(drill.abort_reason or str(e)) from e
+            finally:
+                self._running = None
+                with anyio.CancelScope(shield=True):
+                    await self._ready.wait()
+                    await self.clean_up()
+            if drill.scope.cancel_called:
+                raise DrillInconclusive(drill.abort_reason)
+            return result
+
+    async def start(self) -> None:
+        """Remove what a previous agent left behind. Drills wait for this, or their clones would be removed too."""
+        try:
+            await self.clean_up()
+        finally:
+            self._ready.set()
+
+    async def clean_up(self) -> None:
+        """Remove the processes and clones of the last drill, whether this agent or a previous one ran it."""
+        with suppress(HasysError):
+            await self._cgroup.destroy()
+        try:
+            paths = json.loads(await to_thread.run_sync(self._clone_list.read_bytes))
+        except FileNotFoundError:
+            return
+        except ValueError:
+            paths = []
+        try:
+            for pause in (*CLEANUP_RETRY_SECONDS, None):
+                async with self._spawn("remove", paths) as process:
+                    exit_status = await process.wait()
+                if not exit_status:
+                    break
+                if pause is None:
+                    raise OSError(f"exit status {exit_status}")
+                await anyio.sleep(pause)
+            await to_thread.run_sync(self._clone_list.unlink)
+        except OSError as e:
+            log.warning("cannot remove the drill's clones in %s: %s", ", ".join(paths), e)
+
+    # ------------------------------------------------------------ preparation
+    def _prepare(self, groups: Sequence[str]) -> Drill:
+        """Check the groups and collect their objects. Raises ``Refused`` if they cannot be drilled here."""
+        if not self._cache.synced:
+            raise Refused(
+                msg(
+                    "agent.drill_cache_not_synced",
+                    "{node} has not received the groups from the store yet",
+                    node=self._node,
+                )
+            )
+        if self._cache.level < cluster_level.DRILLS:
+            raise Refused(
+                cluster_level.upgrade_required_message(msg("agent.drill_feature", "a drill"), cluster_level.DRILLS)
+            )
+        objects: list[pb.Object] = []
+        directories: dict[str, str] = {}
+        groups = self._groups_with_dependencies(groups)
+        for name in groups:
+            self._require_drillable_group(name)
+            for member in self._cache.resources(name).values():
+                objects.append(wrap(member))
+                if isinstance(member, pb.ReplicatedDirectory):
+                    directories[member.spec.path] = name
+            objects += map(wrap, self._cache.monitors(name).values())
+        return Drill(groups, objects, directories, pb.DrillReport(groups=groups, node=self._node))
+
+    def _groups_with_dependencies(self, groups: Iterable[str]) -> Sequence[str]:
+        """Return the groups and their dependencies in start order.
+
+        Farms are omitted because they are never drilled and already run on this node.
+        """
+        ordered: dict[str, None] = {}
+
+        def visit(name: str) -> None:
+            group = self._cache.groups.get(name)
+            for other in group.spec.needs if group is not None else ():
+                needed = self._cache.groups.get(other)
+                if other not in ordered and needed is not None and needed.spec.mode != pb.GroupSpec.Farm:
+                    visit(other)
+            ordered[name] = None
+
+        for name in groups:
+            if name not in ordered:
+                visit(name)
+        return tuple(ordered)
+
+    def _require_drillable_group(self, name: str) -> None:
+        """Raise ``Refused`` if the group cannot be drilled on this node."""
+        group = self._cache.groups.get(name)
+        if group is None:
+            raise Refused(msg("agent.drill_group_missing", "group {name} does not exist", name=name))
+        if group.spec.mode == pb.GroupSpec.Farm:
+            raise Refused(
+                msg(
+                    "agent.drill_farm",
+                    "cannot drill {name}: it is a farm, which already runs on all of its nodes",
+                    name=name,
+                )
+            )
+        if self._node not in [node.name for node in group.spec.nodes]:
+            raise Refused(
+                msg("agent.drill_foreign_node", "{node} is not a node of group {name}", node=self._node, name=name)
+            )
+        if self._node in (group.status.assignment.node, group.status.assignment.previous_node):
+            raise Refused(
+                msg(
+                    "agent.drill_on_active",
+                    "{name} is on {node}; run the drill on a node that does not hold the group",
+                    name=name,
+                    node=self._node,
+                )
+            )
+        for resource in self._cache.resources(name).values():
+            if obstacle := drill_obstacle(resource):
+                raise Refused(
+                    msg(
+                        "agent.drill_obstacle",
+                        "cannot drill {group} because of {kind} {resource_name}: {reason}",
+                        group=name,
+                        kind=kind_name(resource),
+                        resource_name=resource.metadata.name,
+                        reason=obstacle,
+                    )
+                )
+
+    # ------------------------------------------------------------ execution
+    async def _run_with_timeout(self, drill: Drill, timeout: float) -> pb.DrillReport:
+        """Run the drill and return its report. Raises :class:`HasysError` or ``OSError`` if it is inconclusive."""
+        with anyio.move_on_after(timeout) as scope:
+            async with AsyncExitStack() as stack:
+                if (restored := await self._restore_backups(drill, stack)) is not None:
+                    await self._execute(drill, restored)
+        timed_out = scope.cancelled_caught
+        if timed_out and not drill.report.HasField("began"):
+            raise Refused(
+                msg("agent.drill_clone_timeout", "cloning the data timed out after {seconds:g} s", seconds=timeout)
+            )
+        trouble = (
+            msg("agent.drill_timeout", "timed out after {seconds:g} s", seconds=timeout)
+            if timed_out
+            else _describe_failure(drill.report)
+        )
+        set_reported_prose(drill.report, trouble=trouble)
+        return drill.report
+
+    async def _restore_backups(self, drill: Drill, stack: AsyncExitStack) -> dict[str, str] | None:
+        """Return the restored directory that replaces each directory of a replica, or None if a restore has failed."""
+        await self._ready.wait()
+        restored: dict[str, str] = {}
+        for database in drill.restored:
+            if not drill.report.HasField("began"):  # A restore that is too slow fails the drill.
+                drill.report.began.CopyFrom(event_time())
+            records = self._cache.groups[database.metadata.group].status.copies
+            record = replica_record_of(records.get(database.metadata.name, pb.Copies()))
+            directories = await restore_backup(
+                database, await self._open_replica(database), record, drill.report, stack
+            )
+            if directories is None:
+                return None
+            restored |= {str(path): str(source) for path, source in directories.items()}
+        return restored
+
+    async def _execute(self, drill: Drill, restored: Mapping[str, str]) -> None:
+        """Clone the other data, run the resources in the sandbox, and fill in the drill's report."""
+        databases = [
+            (await self._open_replica(item.postgresql)).base_backup
+            for item in drill.objects
+            if item.HasField("postgresql") and item.postgresql not in drill.restored
+        ]
+        database_paths = [await database.directories() for database in databases]
+        drill.clones += [*drill.directories, *(path for paths in database_paths for path in paths)]
+        if drill.clones:
+            await to_thread.run_sync(ensure_private_directory, self._clone_list.parent)
+            await to_thread.run_sync(replace_file, self._clone_list, json.dumps(drill.clones).encode())
+            ages = [await self._clone_directories(drill.directories)] if drill.directories else []
+            ages += [await self._clone_database(*item) for item in zip(databases, database_paths, strict=True)]
+            drill.report.data_age.CopyFrom(duration(round(max(*ages, seconds(drill.report.data_age)), 1)))
+        if not drill.restored:
+            drill.report.began.CopyFrom(event_time())
+        objects = api_pb2.ListResponse(objects=drill.objects).SerializeToString()
+        systemd_flag = ["--systemd"] if any(item.HasField("systemd_unit") for item in drill.objects) else []
+        arguments = ("--node", self._node, "--groups", ",".join(drill.groups), *systemd_flag)
+        arguments += ("--restored", json.dumps(restored)) if restored else ()
+        async with self._spawn("play", drill.clones, *arguments) as process:
+            assert process.stdin is not None
+            await process.stdin.send(b"%d\n%s" % (len(objects), objects))
+            async for message in _read_messages(process):
+                if isinstance(message, agent_messages.Step):
+                    drill.report.steps.append(_to_proto_step(message))
+                elif isinstance(message, agent_messages.Finished):
+                    drill.report.took.CopyFrom(duration(round(message.took, 3)))
+        if not drill.report.HasField("took"):
+            raise Refused(self._interrupted_message)
+
+    async def _clone_directories(self, directories: Mapping[str, str]) -> float:
+        """Clone replicated directories and return the age of the data in seconds.
+
+        Most files are cloned while they may still change. Only the final pass runs with the replicas frozen.
+        """
+        async with self._spawn("clone", directories) as process:
+            run_pass = _make_clone_pass_runner(process)
+            for remaining in reversed(range(MAX_CLONE_ATTEMPTS)):
+                await run_pass()
+                os.setpriority(os.PRIO_PROCESS, process.pid, 0)  # From now on the primary waits for it.
+                try:
+                    async with AsyncExitStack() as freezes:
+                        ages = [
+                            await freezes.enter_async_context(self._freeze(group))
+                            for group in sorted(set(directories.values()))
+                        ]
+                        await run_pass()
+                    return max(ages)
+                except ReplicaChangedDuringFreeze as e:
+                    if not remaining:
+                        raise Refused(
+                            msg(
+                                "agent.drill_files_changing",
+                                "the files change faster than they can be cloned ({error}); retry when the "
+                                "load is lower",
+                                error=e,
+                            )
+                        ) from None
+        raise AssertionError("the last attempt returns or raises")
+
+    async def _clone_database(self, database: BaseBackup, paths: Sequence[str]) -> float:
+        """Clone a PostgreSQL replica and return the age of the data in seconds.
+
+        No freeze is needed, because WAL replay repairs whatever changes during the copy.
+        """
+        async with self._spawn("clone", paths, "--last", ",".join(standby_backup_session.COPY_LAST)) as process:
+            run_pass = _make_clone_pass_runner(process)
+            await run_pass()
+            async with database.backup_mode(f"{paths[0]}/{CLONE_SUBDIR}") as age:
+                await run_pass()
+            return age
+
+    @asynccontextmanager
+    async def _spawn(self, action: str, directories: Iterable[str], *arguments: str) -> AsyncIterator[Process]:
+        """Start a drill process, and kill it when the block exits."""
+        locations = ("--cgroup", str(self._cgroup.path), "--folder", str(self._directory))
+        command = (
+            *_LOW_IO_PRIORITY,
+            sys.executable,
+            "-P",
+            "-m",
+            "hasys.drill",
+            action,
+            *directories,
+            *locations,
+            *arguments,
+        )
+        await to_thread.run_sync(ensure_private_directory, self._directory)
+        with anyio.CancelScope(shield=True):
+            process = await anyio.open_process(command, stdin=subprocess.PIPE, stderr=None)
+        try:
+            yield process
+        finally:
+            with anyio.CancelScope(shield=True):
+                if process.returncode is None:
+                    process.kill()
+                await process.wait()
+                await process.aclose()
+
+
+def _find_databases_with_backups(drill: Drill) -> list[pb.PostgreSQL]:
+    """Return the databases of a drill that have a backup repository. Raises ``Refused`` if there is none."""
+    databases = [item.postgresql for item in drill.objects if item.postgresql.spec.HasField("backup")]
+    if not databases:
+        raise Refused(
+            msg(
+                "agent.drill_no_backups",
+                "{names} has no PostgreSQL database with backups; see 'hasys docs postgresql-backup'",
+                names=", ".join(drill.groups),
+            )
+        )
+    return databases
+
+
+def _make_clone_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
+    """Return a function that makes a drill's clone process run one pass of copying the replicated directories.
+
+    The function raises ``Refused`` if the pass fails.
+    """
+    messages = _read_messages(process)
+
+    async def run_pass() -> None:
+        assert process.stdin is not None
+        await process.stdin.send(b"\n")
+        if not isinstance(await anext(messages, None), agent_messages.Cloned):
+            raise Refused(msg("agent.drill_clone_failed", "cannot clone the directories"))
+
+    return run_pass
+
+
+async def _read_messages(process: Process) -> AsyncIterator[agent_messages.DrillMessage]:
+    """Yield a drill process's messages until it exits. Raises ``Refused`` if the process reports an error."""
+    assert process.stdout is not None
+    rest = b""
+    async for data in process.stdout:
+        *lines, rest = (rest + data).split(b"\n")
+        for line in lines:
+            message: agent_messages.DrillMessage = dataclass_json.decode(agent_messages.DrillMessage, line)
+            if isinstance(message, agent_messages.Failure):
+                raise Refused(message.text)
+            yield message
+
+
+def _to_proto_step(step: agent_messages.Step) -> pb.DrillStep:
+    result = pb.DrillStep(
+        group=step.group, kind=step.kind, name=step.name, outcome=step.outcome, took=duration(step.seconds)
+    )
+    set_reported_prose(result, message=step.message)
+    return result
+
+
+def _describe_failure(result: pb.DrillReport) -> str:
+    """Describe the first step of the drill that failed, or return "" if none did."""
+    failed = next((step for step in result.steps if step.outcome == agent_messages.Outcome.FAILED), None)
+    if failed is not None:
+        return concat(
+            f"{failed.group}/{failed.name}",
+            ": ",
+            get_prose(failed, "message") or msg("agent.drill_step_not_started", "failed to start"),
+        )
+    return ""

@@ -1,0 +1,1 @@
+"""Bring each group to the role that it has on this node."""

@@ -1,0 +1,43 @@
+"""The dependencies that all group reconcilers on this node share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from anyio.abc import TaskGroup
+
+from hasys.api.schema.kinds import Resource
+from hasys.reconciler.cluster.batched_report_sender import Reporter
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.guard.address_filter_registration import AddressRegistrar
+from hasys.reconciler.guard.connection import GuardConnection
+from hasys.reconciler.network.connection_holds import ConnectionHolds
+from hasys.reconciler.replicas.interfaces import ReplicaManager
+from hasys.resources.driver import Driver, DriverContext, Supervision
+from hasys.resources.orphan_cleanup import OrphanCleaner
+from hasys.util.group_state_files import GroupState
+
+
+@dataclass(frozen=True, slots=True)
+class NodeContext:
+    """The components of the agent that a group reconciler uses. The agent creates one instance."""
+
+    node: str
+    cache: ObjectCache
+    guard: GuardConnection
+    registrar: AddressRegistrar
+    reporter: Reporter
+    cleaner: OrphanCleaner
+    replicas: ReplicaManager
+    create_driver: Callable[[Resource, DriverContext], Driver]
+    """Creates the driver for a resource."""
+    tasks: TaskGroup
+    wake: Callable[[str], None]
+    on_group_start: Callable[[str], None] = lambda group: None
+    """Called when a group begins to start on this node."""
+    get_supervision: Callable[[str], Supervision] = lambda group: Supervision.NORMAL
+    connection_holds: ConnectionHolds | None = None
+    has_leader: Callable[[], bool] = lambda: True
+    record_state: Callable[[str, GroupState], bool] = lambda group, state: True
+    """Records a group's state for ``hasys status`` to read without quorum. See :mod:`hasys.util.group_state_files`."""

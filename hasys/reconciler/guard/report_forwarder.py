@@ -1,0 +1,116 @@
+"""Forward the guard's reports to the store as soon as one is reachable, so that none is lost.
+
+The reports cover quorum overrides on this node, the guard's own actions, and what it found after a reset.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+
+from anyio import to_thread
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from hasys.api.schema.kinds import Ref
+from hasys.guard.client import FenceReport, OverrideReport
+from hasys.model import compat, event_catalog
+from hasys.model.coded_messages import msg
+from hasys.reconciler.cluster.split_brain_record import SplitBrainRecorder
+from hasys.reconciler.cluster.store_client import AgentReport, set_reported_prose
+from hasys.reconciler.guard.connection import GuardConnection
+from hasys.reconciler.state_sender_base import ChangeSender
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+
+class GuardReporter(ChangeSender):
+    """Turns the guard's reports into events.
+
+    Call ``notify`` after a relist, and when the guard reports a change to a quorum override.
+    """
+
+    def __init__(
+        self,
+        guard: GuardConnection,
+        report: Callable[[AgentReport], Awaitable[Sequence[str]]],
+        node: str,
+        recorder: SplitBrainRecorder | None = None,
+    ) -> None:
+        super().__init__("cannot forward the guard's reports yet")
+        self._guard = guard
+        self._report = report
+        self._node = node
+        self._recorder = recorder
+        """The recorder for split-brain episodes, or None to record none."""
+
+    async def _send(self) -> None:
+        if not self._guard.has_unreported:
+            return
+        reports = await self._guard.fetch_override_reports()
+        notes = await self._guard.fetch_notes()
+        if reports or notes:
+            events = [self._build_quorum_override_event(await self._record_split_brain(report)) for report in reports]
+            events += [note_to_event(note, self._node) for note in notes]
+            await self._report(AgentReport(events=tuple(events)))
+        if notes:
+            await self._guard.ack_notes(notes[-1].serial)
+        await self._guard.ack_override_reports(reports[-1].serial if reports else 0)
+
+    async def _record_split_brain(self, report: OverrideReport) -> OverrideReport:
+        """Write a split-brain record for an override that ended without being adopted, and add its path to the
+        report.
+        """
+        if report.begun or self._recorder is None or report.adopted or compat.parse_adopted_flag(report.cause):
+            return report
+        path = self._recorder.path_for(report)
+        try:
+            await to_thread.run_sync(self._recorder.write, report)
+        except OSError as e:
+            log.warning("%s: cannot write the split-brain record: %s", path, e.strerror)
+            return report
+        return replace(
+            report,
+            cause=msg(
+                "agent.split_brain_record",
+                "{cause}; a record of what ran is in {path} on {node}",
+                cause=report.cause,
+                path=path,
+                node=self._node,
+            ),
+        )
+
+    def _build_quorum_override_event(self, report: OverrideReport) -> pb.Event:
+        reason = "OathSworn" if report.begun else "OathEnded"
+        event = pb.Event(
+            type=event_catalog.get_reason(reason).severity.value,
+            reason=reason,
+            actor=f"agent/{self._node}",
+            node=self._node,
+            regarding=Ref("Group", "", report.group).key(),
+            epoch=report.epoch,
+            time=Timestamp(seconds=int(report.time), nanos=int(report.time % 1 * 1e9)),
+        )
+        message = event_catalog.format_message(reason, group=report.group, node=self._node, cause=report.cause)
+        set_reported_prose(event, message=message)
+        return event
+
+
+def note_to_event(note: FenceReport, node: str) -> pb.Event:
+    """Convert a report from the guard of ``node``, such as one about a fence or a machine reset, to an event."""
+    # A newer guard may have more reasons.
+    definition = event_catalog.CATALOG.get(note.reason, event_catalog.get_reason("GuardFenced"))
+    subject = Ref("Group", "", note.groups) if note.reason == "SplitBrain" else Ref("Node", "", node)
+    event = pb.Event(
+        type=definition.severity.value,
+        reason=definition.name,
+        actor=f"guard/{node}",
+        node=node,
+        regarding=subject.key(),
+        epoch=note.epoch,
+        time=Timestamp(seconds=int(note.time), nanos=int(note.time % 1 * 1e9)),
+    )
+    message = event_catalog.format_message(definition.name, group=note.groups, node=node, cause=note.cause)
+    set_reported_prose(event, message=message)
+    return event

@@ -1,0 +1,204 @@
+"""Report the state of everything that this node's groups depend on, so that the leader can compare the nodes.
+
+The reports affect only the status. No group starts, stops or moves because of them.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from hashlib import sha256
+from typing import TypeVar
+
+import anyio
+from anyio import to_thread
+
+from hasys.api.schema.kinds import resource_kind
+from hasys.comparison.collector import Collector, GroupRequest, GroupResult
+from hasys.comparison.requirements import Invocation, Requirements
+from hasys.model import cluster_level
+from hasys.model.errors import HasysError
+from hasys.model.farm_names import instance_name
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.resources.application.cgroup import REPLICAS_DIR
+from hasys.resources.registry import implementation_of
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+CHECK_SECONDS = 5.0
+"""The interval between checks for changed files."""
+EXCHANGE_SECONDS = 10.0
+"""The interval at which unchanged facts are confirmed, and keys from other nodes are fetched."""
+REFRESH_SECONDS = 40.0
+"""The interval between collections without a change. They find what no file shows, such as a newly loaded plugin."""
+CPU_SHARE, CPU_BURST_SECONDS = 0.003, 10.0
+"""The share of a core that checks and collections may use on average, and the time that they may use in advance."""
+MAX_REQUEST_BYTES = 1024 * 1024
+"""The size of a request above which the facts of further groups wait for the next one."""
+_Result = TypeVar("_Result")
+
+
+class FactReporter:
+    """Collects the facts of this node's groups in a thread, and exchanges them with the leader."""
+
+    def __init__(
+        self,
+        node: str,
+        cache: ObjectCache,
+        collector: Collector,
+        exchange: Callable[[api.ExchangeFactsRequest], Awaitable[api.ExchangeFactsResponse]],
+        groups_cgroup: str,
+    ) -> None:
+        """``groups_cgroup`` contains the cgroups of this node's groups, relative to the cgroup file system."""
+        self._node, self._cache, self._collector, self._exchange = node, cache, collector, exchange
+        self._groups_cgroup = groups_cgroup
+        self._digest_key = b""
+        self._keys: dict[str, api.GroupKeys] = {}
+        self._reports: dict[str, api.GroupFacts] = {}
+        self._results: Mapping[str, GroupResult] = {}
+        self._sent: dict[str, str] = {}
+        """The version of each group's facts that the leader has."""
+        self._requirements: tuple[object, dict[str, Requirements]] = None, {}
+        self._inputs: object = None
+        self._collected_at = self._exchanged_at = -math.inf
+        self._cpu_credit = CPU_BURST_SECONDS
+        self._threads = anyio.CapacityLimiter(1)
+        """A disk that hangs must not use up the threads that the drivers need."""
+
+    async def run(self) -> None:
+        """Report until cancelled."""
+        while True:
+            await anyio.sleep(CHECK_SECONDS)
+            self._cpu_credit = min(CPU_BURST_SECONDS, self._cpu_credit + CHECK_SECONDS * CPU_SHARE)
+            if self._cache.synced and not self._cache.stale and self._cache.level >= cluster_level.ROUTINE_OPERATIONS:
+                try:
+                    await self.report()
+                except HasysError as e:
+                    log.debug("cannot report facts: %s", e)
+                except Exception:  # A file of any content must not crash the agent.
+                    log.exception("cannot collect the facts for the comparison of nodes")
+                    self._reports, self._inputs = {}, None
+                    await anyio.sleep(REFRESH_SECONDS)
+
+    async def report(self) -> None:
+        """Collect the facts if anything has changed, and send what the leader lacks. Raise ``HasysError``."""
+        requirements = self._current_requirements()
+        if not requirements:
+            self._reports, self._results, self._keys, self._sent, self._inputs = {}, {}, {}, {}, None
+            return
+        if not self._digest_key:
+            self._digest_key = (await self._exchange(api.ExchangeFactsRequest(node=self._node))).digest_key
+        for _ in range(2):  # The response may name keys to examine, or request the facts again.
+            await self._collect(requirements)
+            if not await self._send():
+                return
+
+    def _current_requirements(self) -> dict[str, Requirements]:
+        """Return the requirements of the groups that this node must report on."""
+        groups = {
+            name: group
+            for name, group in self._cache.groups.items()
+            if not group.metadata.owner and any(node.name == self._node for node in group.spec.nodes)
+        }
+        version = self._cache.spec_version, [(name, group.metadata.resource_version) for name, group in groups.items()]
+        if version != self._requirements[0] or anyio.current_time() >= self._collected_at + REFRESH_SECONDS:
+            found = {name: self._requirements_of(group) for name, group in groups.items()}
+            is_compared = any(
+                found[name].runs_programs or group.status.comparison.differences for name, group in groups.items()
+            )
+            self._requirements = version, found if is_compared else {}
+        return self._requirements[1]
+
+    def _requirements_of(self, group: pb.Group) -> Requirements:
+        name = group.metadata.name
+        name = instance_name(name, self._node) if group.spec.mode == pb.GroupSpec.Farm else name
+        total = Requirements(cgroups=(f"{self._groups_cgroup}/{name}",))
+        for _, resource in sorted(self._cache.resources(name).items()):
+            kind = resource_kind(resource)
+            if kind.mount_point is not None:
+                total += Requirements(managed_paths=(kind.mount_point(resource),), shares_files=True)
+            elif kind.claims is not None and (path := kind.claims(resource).get("path")):
+                total += Requirements(managed_paths=(path,))
+            if getattr(resource.spec, "promotable", False):  # The unpromoted instance listens on the same ports.
+                replicas = f"{self._groups_cgroup.rpartition('/')[0]}/{REPLICAS_DIR}"
+                total += Requirements(cgroups=(f"{replicas}/{name}/{resource.metadata.name}",))
+            total += implementation_of(resource).requirements(resource)
+        for _, monitor in sorted(self._cache.monitors(name).items()):
+            if monitor.spec.HasField("script"):
+                total += Requirements(helpers=(Invocation.of(monitor.spec.script),))
+        # A group on a single node is not compared, but its paths are off limits for the other groups.
+        return total if len(group.spec.nodes) > 1 else Requirements(managed_paths=total.managed_paths)
+
+    async def _collect(self, requirements: Mapping[str, Requirements]) -> None:
+        if self._cpu_credit < 0:
+            return
+        self._keys = {name: keys for name, keys in self._keys.items() if name in requirements}
+        requests = {
+            name: GroupRequest(required, tuple(self._keys[name].keys) if name in self._keys else ())
+            for name, required in requirements.items()
+        }
+        groups = [self._cache.groups[name] for name in requests if name in self._cache.groups]
+        inputs = requests, self._digest_key, [(group.status.assignment.epoch, group.status.phase) for group in groups]
+        is_due = inputs != self._inputs or anyio.current_time() >= self._collected_at + REFRESH_SECONDS
+        if is_due or await self._run_in_thread(self._collector.has_changed):
+            self._reports = await self._run_in_thread(lambda: self._build_reports(requests))
+            self._inputs, self._collected_at = inputs, anyio.current_time()
+
+    def _build_reports(self, requests: Mapping[str, GroupRequest]) -> dict[str, api.GroupFacts]:
+        previous, self._results = self._results, self._collector.collect(requests, self._digest_key)
+        return {
+            name: self._reports[name]
+            if name in self._reports and previous.get(name) == result
+            else _report(name, result)
+            for name, result in self._results.items()
+        }
+
+    async def _run_in_thread(self, function: Callable[[], _Result]) -> _Result:
+        def run_and_charge() -> _Result:
+            started = time.thread_time()
+            try:
+                return function()
+            finally:
+                self._cpu_credit -= time.thread_time() - started
+
+        return await to_thread.run_sync(run_and_charge, abandon_on_cancel=True, limiter=self._threads)
+
+    async def _send(self) -> bool:
+        """Exchange facts with the leader if that is due, and return whether the response calls for another round."""
+        request, size = api.ExchangeFactsRequest(node=self._node), 0
+        for name, report in self._reports.items():
+            group = self._cache.groups.get(name)
+            if group is None or not (report.facts or group.status.comparison.differences):
+                continue
+            if self._sent.get(name) == report.version:
+                request.groups.add(group=name, version=report.version, unchanged=True)
+            elif size < MAX_REQUEST_BYTES:
+                request.groups.append(report)
+                size += report.ByteSize()
+            else:
+                continue
+            request.groups[-1].keys_version = self._keys[name].keys_version if name in self._keys else ""
+        # Half of an interval is subtracted, because the checks do not fall exactly on the deadline.
+        is_due = anyio.current_time() >= self._exchanged_at + EXCHANGE_SECONDS - CHECK_SECONDS / 2
+        if not request.groups or not (size or is_due):
+            return False
+        response = await self._exchange(request)
+        self._exchanged_at, self._digest_key = anyio.current_time(), response.digest_key
+        self._sent = {report.group: report.version for report in request.groups}
+        for keys in response.groups:
+            if keys.resend:
+                self._sent.pop(keys.group, None)
+            else:
+                self._keys[keys.group] = keys
+        return bool(response.groups)
+
+
+def _report(group: str, result: GroupResult) -> api.GroupFacts:
+    facts = {key: pb.Fact(attributes=fact.attributes, settings=fact.settings) for key, fact in result.facts.items()}
+    report = api.GroupFacts(group=group, facts=facts, discovered=result.discovered)
+    report.version = sha256(report.SerializeToString(deterministic=True)).hexdigest()[:16]
+    return report

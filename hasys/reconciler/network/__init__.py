@@ -1,0 +1,1 @@
+"""The addresses, names and client connections of this node's groups."""

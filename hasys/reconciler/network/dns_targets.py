@@ -1,0 +1,37 @@
+"""Determine the addresses to which a group's DNS and NetBIOS names should resolve while it runs on this node."""
+
+from __future__ import annotations
+
+from ipaddress import IPv4Interface
+
+from hasys.api.schema.kinds.netbios_name import addresses_of
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.resources import spec_defaults
+from hasys.resources.dns_name.driver import DnsTarget
+from hasys.resources.netbios_name.responder import NameAddress
+from hasys.v1 import objects_pb2 as pb
+
+
+def find_dns_target(cache: ObjectCache, node: str, name: pb.DnsName) -> DnsTarget:
+    """Return the group's virtual IPs on this node, or the node's first address if there are none."""
+    selected, resources = name.spec.addresses, cache.resources(name.metadata.group)
+    virtual_ips = [
+        spec_defaults.address_of(resource.spec)
+        for key, resource in sorted(resources.items())
+        if isinstance(resource, pb.VirtualIP)
+        and applies_to_node(resource.spec, node)
+        and (not selected or key in selected)
+    ]
+    node_addresses = cache.nodes.get(node, pb.Node()).spec.addresses
+    return DnsTarget(tuple(virtual_ips or node_addresses[:1]), cache.cluster_generation)
+
+
+def find_netbios_address(cache: ObjectCache, node: str, name: pb.NetbiosName) -> NameAddress | None:
+    """Return the first IPv4 virtual IP in the name's ``after`` that this node has, or None."""
+    addresses = addresses_of(name, cache.resources(name.metadata.group).values())
+    for address in addresses:
+        if applies_to_node(address.spec, node):
+            others = tuple(spec_defaults.address_of(other.spec) for other in addresses if other is not address)
+            return NameAddress(IPv4Interface(address.spec.address), interface_on(address.spec, node), others)
+    return None

@@ -1,0 +1,463 @@
+"""Install a module as a new group, or upgrade the group of an installed module."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager, nullcontext
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.manifest import Manifests, load
+from hasys.api.schema.render import to_yaml
+from hasys.model.coded_messages import concat, join_texts, msg, transform_keeping_codes
+from hasys.model.errors import HasysError, NotFound, Refused
+from hasys.modules import templates
+from hasys.modules.definition import Module, is_condition_met
+from hasys.modules.site_addresses import add_site_addresses
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.installation import preflight, rollback, upgrade
+from hasys.workflows.installation.upgrade import SITE_ADDRESS_KEY as SITE_ADDRESS_KEY
+from hasys.workflows.manifests.apply import apply_manifests
+from hasys.workflows.manifests.warnings import find_warnings
+from hasys.workflows.module_node_commands import PREPARE_TIMEOUT_SECONDS as PREPARE_TIMEOUT_SECONDS
+from hasys.workflows.module_node_commands import READY_TIMEOUT_SECONDS as READY_TIMEOUT_SECONDS
+from hasys.workflows.module_node_commands import run_group_operation, run_on_node
+from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
+from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
+from hasys.workflows.service_steps import reachable_servers
+from hasys.workflows.volumes import module_volume_setup
+from hasys.workflows.wait import wait_until_running
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+
+_ADDRESS_FREE_COMMAND = (
+    "bash", "-c",
+    'ip neigh flush to "$0"; echo >"/dev/udp/$0/9"; sleep 1;'
+    ' ! { ip -o address show to "$0"; ip neigh show to "$0"; } | grep -E "inet|lladdr"',
+)  # fmt: skip
+"""Fails if a host has the address that is appended as an argument.
+
+Sending a packet makes that host reveal its MAC address.
+"""
+_WAIT_UNTIL_WRITABLE_COMMAND = ("sh", "-c", 'for n in $(seq 300); do [ ! -w "$0" ] || break; sleep 0.1; done')
+"""Waits until the directory that is appended as an argument is writable, for at most 30 s.
+
+A directory that is no longer replicated stays read-only until the agent releases it, which the agent does not report.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class InstallPlan:
+    """An installation or upgrade for which all servers are ready."""
+
+    definition: Module
+    nodes: Sequence[str]
+    values: Mapping[str, str]
+    """The parameter values that are saved with the group."""
+    manifest: str
+    addresses: GroupAddresses | None
+    volume: module_volume_setup.PendingVolume | None
+    steps: Sequence[str]
+    """The commands that prepare each server. An upgrade has none."""
+    is_upgrade: bool
+    warnings: Sequence[str] = ()
+    """What the user should know before the plan is executed."""
+    obsolete: Sequence[Ref] = ()
+    """The objects that an upgrade deletes."""
+    restart_on: str = ""
+    """The node on which an upgrade restarts the group, for ``replaces_service`` or ``changes_directories``."""
+    released: Sequence[str] = ()
+    """The directories that an upgrade stops replicating."""
+    replaces_service: bool = False
+    """Whether an upgrade deletes a resource that runs the service, which must stop before its successor starts."""
+    changes_directories: bool = False
+    """Whether an upgrade adds or removes a replicated directory."""
+
+
+async def select_nodes_and_saved_values(
+    cluster: Client, group: str, requested: Sequence[str], local_node: str, *, is_upgrade: bool
+) -> tuple[list[str], dict[str, str]]:
+    """Return the nodes of the group and its saved parameter values. Raises :class:`Refused`.
+
+    By default a new group gets all servers, starting with ``local_node``, which holds the authoritative data.
+    """
+    servers = list(await eligible_nodes(cluster))
+    unknown = [name for name in (*requested, *filter(None, [local_node])) if name not in servers]
+    if unknown:
+        raise Refused(
+            msg(
+                "module_install.ineligible_node",
+                "{node} cannot run groups; choose from {names}",
+                node=unknown[0],
+                names=", ".join(servers),
+            )
+        )
+    groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
+    if group in groups and not is_upgrade:
+        raise _group_exists_error(group)
+    if is_upgrade:
+        stored = await upgrade.fetch_stored_group(cluster, group)
+        return [node.name for node in sorted(stored.group.spec.nodes, key=lambda n: -n.priority)], stored.values
+    return list(requested) or [local_node, *(name for name in servers if name != local_node)], {}
+
+
+def _group_exists_error(group: str) -> Refused:
+    return Refused(
+        msg(
+            "module_install.group_exists",
+            "group {group} already exists; run 'hasys module upgrade {group}', or choose another --group",
+            group=group,
+        )
+    )
+
+
+async def installed_module(cluster: Client, group: str) -> pb.Module:
+    """Return the record of the module from which a group was created. Raises :class:`NotFound`."""
+    for obj in (await cluster.list("Group")).objects:
+        if obj.group.metadata.name == group:
+            return obj.group.spec.module
+    raise NotFound(msg("module_install.group_not_found", "group {group!r} does not exist", group=group))
+
+
+async def plan_install(
+    cluster: Client,
+    definition: Module,
+    group: str,
+    nodes: Sequence[str],
+    values: Mapping[str, str],
+    *,
+    site_addresses: Sequence[str] = (),
+    is_upgrade: bool = False,
+    manifest_only: bool = False,
+    on_progress: ProgressCallback = ignore_progress,
+) -> InstallPlan:
+    """Check the servers and render the manifest, without changing anything. Raises :class:`Refused`.
+
+    ``values`` holds a value for every parameter whose condition is met, and the first of ``nodes`` has the service's
+    data. With ``manifest_only``, a plan that needs more than its manifest and its steps is refused.
+    """
+    values = dict(values)
+    addresses = await _resolve_addresses(cluster, definition, values, nodes, site_addresses)
+    requirements = render_requirements(definition, values, group)
+    if not is_upgrade:
+        requirements |= _address_conflict_checks(definition, values, addresses)
+    await check_server_requirements(cluster, nodes, requirements, READY_TIMEOUT_SECONDS)
+    stored = await upgrade.fetch_stored_group(cluster, group) if is_upgrade else None
+    warnings = await _check_service(cluster, definition, group, nodes, values, addresses, stored)
+    steps = [
+        templates.render_command(definition, step.run, {**values, "group": group})
+        for step in definition.prepare
+        if is_condition_met(step.when, values)
+    ]
+    volume = None
+    if templates.needs_new_volume(values):
+        if is_upgrade or manifest_only:
+            raise Refused(
+                msg(
+                    "module_install.volume_missing",
+                    "{device} is not a DRBD volume yet; run 'hasys module install' without --out to create it",
+                    device=values["device"],
+                )
+            )
+        volume = await module_volume_setup.plan_volume(cluster, group, values, nodes, on_progress)
+        values["device"] = volume.plan.device
+    created = load_manifest(definition, _render(definition, values, group, nodes, addresses)).objects
+    await preflight.check_cluster_level(cluster, definition, created)
+    record = {**values, upgrade.OBJECTS_KEY: upgrade.format_object_list(created)}
+    text = _render(definition, record, group, nodes, addresses)
+    if stored is None:
+        return InstallPlan(definition, nodes, values, text, addresses, volume, steps, False, warnings)
+    merged = upgrade.merge_objects(definition, load_manifest(definition, text).objects, stored)
+    await upgrade.check_changed_monitors(cluster, merged.objects, stored)
+    text = "---\n".join(to_yaml(obj, status=False) for obj in merged.objects)
+    directories = upgrade.directory_paths([*merged.objects, *merged.kept])
+    if directories - stored.directories and not stored.active:
+        warnings.append(
+            msg(
+                "module_install.start_selects_files",
+                "the next start decides whose files in {paths} are used; run 'hasys start {group} --to NODE' with "
+                "the node that has the right ones",
+                paths=", ".join(sorted(directories - stored.directories)),
+                group=group,
+            )
+        )
+    replaces_service = any(ref.kind in rollback.SERVICE_KINDS for ref in merged.obsolete)
+    changes_directories = directories != stored.directories
+    restart_on = stored.active if changes_directories or replaces_service else ""
+    released = sorted(stored.directories - directories)
+    return InstallPlan(
+        definition, nodes, values, text, addresses, None, (), True, warnings, merged.obsolete, restart_on, released,
+        replaces_service, changes_directories,
+    )  # fmt: skip
+
+
+def render_requirements(
+    definition: Module, values: Mapping[str, str], group: str, unanswered: Collection[str] = ()
+) -> dict[str, str]:
+    """Return the commands that must succeed on every node, each with its error message.
+
+    Requirements that depend on the ``unanswered`` parameters are left out.
+    """
+    variables = {**values, "group": group}
+    return {
+        templates.render_command(definition, need.test, variables): transform_keeping_codes(
+            need.message, lambda text: templates.substitute_placeholders(text, variables)
+        )
+        for need in definition.requirements
+        if is_condition_met(need.when, values)
+        and (templates.parameters_used(definition, need.test) | need.when.keys()).isdisjoint(unanswered)
+    }
+
+
+async def check_requirements(cluster: Client, nodes: Sequence[str], requirements: Mapping[str, str]) -> None:
+    """Run the result of :func:`render_requirements` on the nodes. Raises :class:`Refused`."""
+    await check_server_requirements(cluster, nodes, requirements, READY_TIMEOUT_SECONDS)
+
+
+async def _check_service(
+    cluster: Client, definition: Module, group: str, nodes: Sequence[str], values: dict[str, str],
+    addresses: GroupAddresses | None, stored: upgrade.StoredGroup | None,
+) -> list[str]:  # fmt: skip
+    """Check the service's configuration, and return warnings. Raises :class:`Refused`.
+
+    Features that this cluster cannot provide are turned off in ``values``, so that the module still installs.
+    """
+    source = stored.active if stored is not None and stored.active else nodes[0]
+    replicated = stored.directories if stored is not None else set()
+    added = [path for path in preflight.config_directories(values) if path not in replicated]
+    checks_address = preflight.checks_address(values)
+    warnings, disabled = [], {}
+    if not await preflight.supports_new_features(cluster):
+        disabled = {preflight.CONFIG_KEY: "local"} if added else {}
+        if checks_address and preflight.CHECK_ADDRESS_KEY in values:
+            disabled[preflight.CHECK_ADDRESS_KEY] = "no"
+        if disabled:
+            warnings.append(
+                msg(
+                    "module_install.level_too_low",
+                    "using {settings}, because not every member has been upgraded; afterward, run '{command}'",
+                    settings=", ".join(f"{name}={value}" for name, value in disabled.items()),
+                    command=f"hasys module upgrade {group}" + "".join(f" --set {n}={values[n]}" for n in disabled),
+                )
+            )
+    elif obstacle := await preflight.find_config_obstacle(cluster, added, nodes):
+        disabled = {preflight.CONFIG_KEY: "local"}
+        warnings.append(obstacle)
+    else:
+        warnings += await preflight.find_node_specific_config(cluster, added, source)
+    values |= disabled
+    if checks_address and addresses is not None:
+        # Replicated configuration replaces that of the other nodes.
+        checked = [source] if preflight.config_directories(values) else nodes
+        variables = {**values, "group": group}
+        try:
+            await preflight.check_listeners(cluster, definition, variables, addresses.address, checked)
+        except Refused as error:  # A warning may explain why a Standby's own configuration matters.
+            raise Refused(join_texts("\n", [concat(error), *warnings])) from None
+    return warnings
+
+
+def _render(
+    definition: Module, values: Mapping[str, str], group: str, nodes: Sequence[str], addresses: GroupAddresses | None
+) -> str:
+    text = templates.render_manifest(definition, values, group, nodes)
+    if addresses is None or not addresses.remote_nodes:
+        return text
+    remote_sites = {
+        site: (str(address), addresses.nodes_at(site)) for site, address in addresses.site_addresses.items()
+    }
+    return add_site_addresses(
+        text, str(addresses.address), [node for node in nodes if node not in addresses.remote_nodes], remote_sites
+    )
+
+
+async def manifests_to_apply(cluster: Client, plan: InstallPlan) -> Manifests:
+    """Return the objects of a plan, and for an upgrade the current state of the user's objects that it affects."""
+    manifests = load_manifest(plan.definition, plan.manifest)
+    if plan.is_upgrade:
+        stored = await upgrade.fetch_stored_group(cluster, _group_name(manifests))
+        manifests.objects += upgrade.additions_to_apply(manifests.objects, plan.obsolete, stored)
+    return manifests
+
+
+def _group_name(manifests: Manifests) -> str:
+    return next(ref.name if ref.kind == "Group" else ref.group for ref in map(ref_of, manifests.objects))
+
+
+async def validate_plan(cluster: Client, plan: InstallPlan, timeout: float) -> None:
+    """Raise :class:`Refused` if the cluster would reject the objects of a plan. Nothing is changed."""
+    manifests = await manifests_to_apply(cluster, plan)
+    async for _ in apply_manifests(cluster, manifests, timeout, dry_run=True, prune=bool(plan.obsolete)):
+        pass
+
+
+async def execute_install(
+    cluster: Client,
+    plan: InstallPlan,
+    timeout: float,
+    *,
+    dry_run_first: bool = True,
+    on_progress: ProgressCallback = ignore_progress,
+    on_applied: ProgressCallback = ignore_progress,
+    on_warning: ProgressCallback = ignore_progress,
+) -> None:
+    """Create the volume, prepare the servers, apply the manifest, and wait until its objects run.
+
+    Preparing a server may stop the service, so a rejection of the manifest must be known before. Turn ``dry_run_first``
+    off only after a dry run of your own. ``on_applied`` receives a line for each object.
+
+    If an installation fails or is interrupted, the service is given back as it was, and the error says what was done.
+    """
+    manifests = load_manifest(plan.definition, plan.manifest)
+    group = _group_name(manifests)
+
+    async def apply() -> None:
+        request = await manifests_to_apply(cluster, plan)
+        async for ref, action in apply_manifests(cluster, request, timeout, prune=bool(plan.obsolete)):
+            on_applied(msg("module_install.object_applied", "{ref} {state}", ref=ref, state=action))
+        for line in find_warnings(manifests.objects):
+            on_warning(line)
+
+    async def wait() -> None:
+        for line in await wait_until_running(cluster, map(ref_of, manifests.objects), timeout):
+            on_warning(line)
+
+    if dry_run_first:
+        await validate_plan(cluster, plan, timeout)
+    if plan.is_upgrade:
+        async with _stopped(cluster, group, plan.restart_on, timeout) if plan.restart_on else nullcontext():
+            await apply()
+            await _wait_until_released(cluster, plan.released, plan.nodes)
+        await wait()
+        return
+    if await rollback.find_group(cluster, group) is not None:  # A rollback must not delete another's group.
+        raise _group_exists_error(group)
+    if plan.volume is not None:
+        await module_volume_setup.create_volume(cluster, plan.volume, on_progress)
+    variables = {**plan.values, "group": group}
+    undo = await rollback.record_undo_commands(cluster, plan.definition, variables, plan.nodes)
+    is_on_volume = False
+    try:
+        await check_server_requirements(
+            cluster,
+            plan.nodes,
+            {step: msg("module_install.step_failed", "command failed: {command}", command=step) for step in plan.steps},
+            PREPARE_TIMEOUT_SECONDS,
+        )
+        if plan.volume is not None:
+            is_on_volume = True
+            await module_volume_setup.copy_data(cluster, plan.volume, on_progress)
+        await apply()
+        await wait()
+    except asyncio.CancelledError as error:
+        on_warning(await _recover(cluster, group, manifests, undo, error, is_on_volume=is_on_volume))
+        raise
+    except HasysError as error:
+        result = await _recover(cluster, group, manifests, undo, error, is_on_volume=is_on_volume)
+        if isinstance(error, Refused):
+            raise Refused(concat(error, "\n", result)) from None
+        on_warning(result)  # Other errors keep their type, which decides the exit status.
+        raise
+
+
+async def _wait_until_released(cluster: Client, paths: Sequence[str], nodes: Collection[str]) -> None:
+    """Wait until directories that are no longer replicated are writable on those of ``nodes`` that are reachable."""
+    for path in paths:
+        for node in await reachable_servers(cluster):
+            if node in nodes:
+                await run_on_node(cluster, node, shlex.join([*_WAIT_UNTIL_WRITABLE_COMMAND, path]))
+
+
+@asynccontextmanager
+async def _stopped(cluster: Client, group: str, node: str, timeout: float) -> AsyncIterator[None]:
+    """Stop a group, and afterward start it on ``node``, even after an error."""
+    try:
+        await run_group_operation(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop, group=group), timeout)
+        yield
+    finally:
+        start = pb.OperationSpec(type=pb.OperationSpec.Start, group=group, node=node)
+        await run_group_operation(cluster, start, timeout)
+
+
+async def _recover(
+    cluster: Client, group: str, manifests: Manifests, undo: rollback.UndoCommands, error: BaseException, *,
+    is_on_volume: bool,
+) -> str:  # fmt: skip
+    """Give the service back where that is safe, and return a description of its state."""
+    try:
+        exists = await rollback.find_group(cluster, group) is not None
+        if is_on_volume and not exists:
+            # A second attempt keeps the files on the volume, so it would lose whatever the service wrote in between.
+            return msg(
+                "module_install.volume_filled",
+                "the service stays stopped, because its data may already be on the volume; run the same command again",
+            )
+        if exists and not isinstance(error, Refused) and await rollback.is_service_starting(cluster, group):
+            return rollback.describe_kept_group(group)
+        return await rollback.give_back(cluster, group, manifests.objects, undo)
+    except HasysError as second_error:
+        return msg(
+            "module_install.undo_impossible",
+            "cannot undo the installation: {error}; when the cluster responds, run 'hasys unprotect {group}', or "
+            "enable and start the service on {node} if the group does not exist",
+            error=second_error,
+            group=group,
+            node=next(iter(undo)),
+        )
+
+
+async def _resolve_addresses(
+    cluster: Client, definition: Module, values: dict[str, str], nodes: Sequence[str], site_addresses: Sequence[str]
+) -> GroupAddresses | None:
+    """Return the group's client addresses, or None if it has none.
+
+    Also stores ``site_addresses`` in ``values``, so that they are saved with the group.
+    """
+    address = next(
+        filter(
+            None, (values.get(parameter.name) for parameter in definition.parameters if parameter.type == "address")
+        ),
+        None,
+    )
+    if address is None:
+        return None
+    if site_addresses:
+        values[SITE_ADDRESS_KEY] = " ".join(site_addresses)
+    return await resolve_addresses(cluster, nodes, parse_virtual_address(address), site_addresses)
+
+
+def _address_conflict_checks(
+    definition: Module, values: Mapping[str, str], addresses: GroupAddresses | None
+) -> dict[str, str]:
+    hosts = [values.get(item.name, "").partition("/")[0] for item in definition.parameters if item.type == "address"]
+    hosts += [str(item.ip) for item in addresses.site_addresses.values()] if addresses is not None else []
+    return address_conflict_checks(hosts)
+
+
+def address_conflict_checks(hosts: Iterable[str]) -> dict[str, str]:
+    """Return commands that check that no machine uses these addresses, each with its error message.
+
+    Such a machine would lose its connections, and clients would reach either it or the group.
+    """
+    return {
+        shlex.join([*_ADDRESS_FREE_COMMAND, host]): msg(
+            "module_install.address_in_use",
+            "{address} is already in use; choose a free address, or remove it from the machine that has it",
+            address=host,
+        )
+        for host in hosts
+        if host
+    }
+
+
+def load_manifest(definition: Module, text: str) -> Manifests:
+    """Parse the rendered manifest of a module."""
+    return load(
+        [(msg("module_install.rendered_source", "{module} (with these parameters)", module=definition.name), text)]
+    )

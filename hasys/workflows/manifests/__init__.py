@@ -1,0 +1,1 @@
+"""Check manifests against the nodes, and apply them."""

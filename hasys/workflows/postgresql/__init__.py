@@ -1,0 +1,1 @@
+"""Administer a replicated PostgreSQL database."""

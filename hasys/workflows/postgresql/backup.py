@@ -1,0 +1,200 @@
+"""Turn the pgBackRest backups of a database on and off, and request a backup."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.field_rules import fill_defaults
+from hasys.api.schema.postgresql_stanzas import stanza_key
+from hasys.model import cluster_level
+from hasys.model import postgresql_backup_actions as actions
+from hasys.model.coded_messages import msg
+from hasys.model.errors import NotFound, Refused, TimedOut
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.postgresql.lookup import Database, find_database
+from hasys.workflows.postgresql.requests import request_on_node
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+DEFAULT_KEEP_FULL = 2
+"""The number of full backups to keep in a new repository that has no configuration file."""
+CHECK_TIMEOUT_SECONDS = 300.0
+
+
+@dataclass(frozen=True, slots=True)
+class SetupResult:
+    """The outcome of :func:`set_up_backups`."""
+
+    spec: pb.PostgreSQLBackup
+    needs_restart: bool
+    """Whether ``archive_mode`` is off on the running primary."""
+    is_foreign: bool
+    """Whether the stanza holds the backups of another database cluster."""
+
+
+async def set_up_backups(
+    cluster: Client,
+    name: str,
+    change: Callable[[pb.PostgreSQLBackup], None],
+    warn: Callable[[str], None],
+    *,
+    replace_archiving: bool = False,
+    force: bool = False,
+    read_only: bool | None = None,
+) -> SetupResult:
+    """Set ``spec.backup`` of a database once its nodes have confirmed that they can use the repository.
+
+    ``change`` modifies the present settings. With ``force``, a standby that cannot use the repository causes only a
+    warning. If ``read_only`` is None, the group only reads a stanza that belongs to another one. Raise ``HasysError``
+    on failure, in which case the spec is unchanged.
+    """
+    database = await find_database(cluster, name)
+    database.require_level(msg("feature.postgresql_backup", "a PostgreSQL backup"))
+    previous, spec = database.resource.spec.backup, pb.PostgreSQLBackup(stanza=database.group.metadata.name)
+    spec.MergeFrom(previous)
+    change(spec)
+    fill_defaults(spec)
+    await cluster.apply([_with_backup(database, spec)], dry_run=True)
+    view, location = await fetch_database_view(cluster, database), _location(spec)
+    arguments = [location, *([actions.REPLACE] if replace_archiving else [])]
+    primary = _running_primary(name, view)
+    found = json.loads(
+        await request_on_node(cluster, database, primary, actions.PREPARE, *arguments, timeout=CHECK_TIMEOUT_SECONDS)
+    )
+    is_remembered = stanza_key(spec) in database.resource.spec.read_only_stanzas
+    if read_only is None and location != _location(previous):
+        read_only = is_remembered or _must_only_read(spec, found, database.level)
+    elif read_only is None and found.get("is_copy") and not spec.read_only:
+        raise Refused(actions.copy_message(name, spec.stanza))
+    if read_only is not None and (is_remembered or read_only != spec.read_only):
+        spec.read_only = read_only
+    for replica in (replica for replica in view.replicas if replica.node != primary):
+        if replica.state == "Unknown":
+            warn(msg("postgresql_backup.node_not_checked", "{node} is down and was not checked", node=replica.node))
+            continue
+        try:
+            await request_on_node(
+                cluster, database, replica.node, actions.CHECK, location, timeout=CHECK_TIMEOUT_SECONDS
+            )
+        except (Refused, TimedOut) as e:
+            if not force and location != _location(previous):
+                raise Refused(
+                    msg(
+                        "postgresql_backup.standby_check_failed",
+                        "{error}; --force continues although {node} cannot archive",
+                        error=e,
+                        node=replica.node,
+                    )
+                ) from None
+            warn(str(e))
+    # Backups that hasys has not taken are deleted only at the administrator's request.
+    is_new = not (previous.stanza or is_remembered or found["backups"] or found["is_foreign"])
+    if is_new and spec.repository and not spec.config:
+        spec.keep_full = DEFAULT_KEEP_FULL
+        change(spec)  # The administrator's value takes precedence.
+    if found.get("is_copy") and read_only is False:
+        arguments.append(actions.TAKE_OVER)
+        await request_on_node(cluster, database, primary, actions.PREPARE, *arguments, timeout=CHECK_TIMEOUT_SECONDS)
+    await cluster.apply([_with_backup(await find_database(cluster, name), spec)])
+    return SetupResult(spec, found["needs_restart"], found["is_foreign"])
+
+
+def _must_only_read(spec: pb.PostgreSQLBackup, found: Mapping[str, int], level: int) -> bool:
+    """Return ``readOnly`` for a newly chosen stanza. Raise ``Refused`` if only the administrator can know."""
+    if found["is_foreign"]:  # pgBackRest rejects this database's WAL until a restore, which then needs the level.
+        return level >= cluster_level.POSTGRESQL_COPIES
+    if found.get("has_other_writer") or found.get("is_copy"):
+        raise Refused(
+            msg(
+                "postgresql_backup.other_writer",
+                "another copy of this database has written to stanza {stanza}, and two writers would damage it; choose "
+                "another --stanza, add --read-only, or add --take-over if that copy is gone for good",
+                stanza=spec.stanza,
+            )
+        )
+    return spec.read_only and bool(found["backups"])
+
+
+async def make_read_only(cluster: Client, database: Database) -> None:
+    """Set ``spec.backup.readOnly`` of a database. Raise ``HasysError`` on failure."""
+    changed = _with_backup(database, database.resource.spec.backup)
+    changed.postgresql.spec.backup.read_only = True
+    await cluster.apply([changed])
+
+
+async def turn_off_backups(cluster: Client, name: str) -> None:
+    """Remove ``spec.backup`` of a database, if it is set. The repository stays as it is."""
+    await cluster.apply([_with_backup(await find_database(cluster, name), None)])
+
+
+async def run_backup(cluster: Client, name: str, backup_type: str, timeout: float) -> str:
+    """Take a backup and return its label. Raise ``HasysError`` on failure."""
+    database = await _find_database_with_backups(cluster, name)
+    primary = _running_primary(name, await fetch_database_view(cluster, database))
+    try:
+        return await request_on_node(cluster, database, primary, actions.RUN, backup_type, timeout=timeout)
+    except TimedOut:
+        raise TimedOut(
+            msg(
+                "postgresql_backup.continues",
+                "the backup has not finished yet; 'hasys postgresql backup list {name}' shows whether it is running",
+                name=name,
+            )
+        ) from None
+
+
+async def fetch_backup_status(cluster: Client, name: str) -> pb.PostgreSQLBackupStatus:
+    """Return what the primary of a database reports about its backups. Raise ``HasysError`` on failure."""
+    view = await fetch_database_view(cluster, await _find_database_with_backups(cluster, name))
+    primary = _running_primary(name, view)
+    return next(replica.details.backup for replica in view.replicas if replica.node == primary)
+
+
+async def fetch_database_view(cluster: Client, database: Database) -> api.DatabaseView:
+    """Return the status of a database."""
+    metadata = database.resource.metadata
+    for group in (await cluster.status()).groups:
+        for resource in group.resources:
+            if (group.name, resource.kind, resource.name) == (metadata.group, "PostgreSQL", metadata.name):
+                return resource.database
+    return api.DatabaseView()
+
+
+async def _find_database_with_backups(cluster: Client, name: str) -> Database:
+    database = await find_database(cluster, name)
+    if not database.resource.spec.HasField("backup"):
+        raise NotFound(
+            msg(
+                "postgresql_backup.not_set_up",
+                "{name} has no backups; turn them on with 'hasys postgresql backup setup {name}'",
+                name=name,
+            )
+        )
+    return database
+
+
+def _running_primary(name: str, view: api.DatabaseView) -> str:
+    if not any(r.node == view.primary and r.state in ("Primary", "Promoting") for r in view.replicas):
+        raise Refused(
+            msg("postgresql_backup.no_primary", "{name} has no running primary; check 'hasys status'", name=name)
+        )
+    return view.primary
+
+
+def _location(spec: pb.PostgreSQLBackup) -> str:
+    return json.dumps({"stanza": spec.stanza, "repository": spec.repository, "config": spec.config})
+
+
+def _with_backup(database: Database, spec: pb.PostgreSQLBackup | None) -> pb.Object:
+    """Return the resource with other backup settings. It has no version, because its status keeps changing."""
+    resource = pb.PostgreSQL(metadata=database.resource.metadata, spec=database.resource.spec)
+    resource.metadata.resource_version = 0
+    resource.spec.ClearField("backup")
+    if spec is not None:
+        resource.spec.backup.CopyFrom(spec)
+    return pb.Object(postgresql=resource)

@@ -1,0 +1,166 @@
+"""Show, change and reload the settings of all servers of a PostgreSQL database."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
+
+from hasys.model.coded_messages import join_texts, msg
+from hasys.model.errors import Refused
+from hasys.model.postgresql_settings import PendingRestart, Setting, decode_page
+from hasys.model.unsafe_postgresql_settings import find_warnings
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.postgresql.lookup import Database, find_database
+from hasys.workflows.postgresql.requests import request_on_node
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+_RUNNING_STATES = ("Primary", "InStep", "Following")
+
+
+class Servers:
+    """The servers of one database, as the cluster's status showed them at one moment."""
+
+    def __init__(self, cluster: Client, database: Database, view: api.DatabaseView) -> None:
+        self._cluster, self.database, self.view = cluster, database, view
+        self.group = database.group.metadata.name
+        self.primary = next((replica.node for replica in view.replicas if replica.state == "Primary"), "")
+        """The node of the running primary, or "" if there is none."""
+        running = [replica for replica in view.replicas if replica.state in _RUNNING_STATES[1:]]
+        self.standbys = [replica.node for replica in sorted(running, key=lambda replica: replica.state == "InStep")]
+        """The nodes of the running standbys. Those on which commits wait come last."""
+
+    @classmethod
+    async def find(cls, cluster: Client, name: str) -> Servers:
+        """Look up the database called ``name``. Raise ``NotFound`` or ``Refused``."""
+        database = await find_database(cluster, name)
+        database.require_level(msg("feature.postgresql_config", "managing PostgreSQL settings"))
+        metadata = database.resource.metadata
+        resources = (
+            resource for group in (await cluster.status(metadata.group)).groups for resource in group.resources
+        )
+        views = (r.database for r in resources if (r.kind, r.name) == ("PostgreSQL", metadata.name))
+        return cls(cluster, database, next(views, api.DatabaseView()))
+
+    def select(self, node: str) -> list[str]:
+        """Return ``node``, or without one all running servers with the primary first. Raise ``Refused``."""
+        nodes = [replica.node for replica in self.view.replicas]
+        if node and node not in nodes:
+            raise Refused(
+                msg(
+                    "placement.node_not_in_group",
+                    "{node} is not a node of {group}; its nodes are {names}",
+                    node=node,
+                    group=self.group,
+                    names=", ".join(nodes),
+                )
+            )
+        if not node and not self.primary:
+            raise Refused(
+                msg(
+                    "postgresql_settings.no_primary",
+                    "{group} has no running primary; see 'hasys status {group}'",
+                    group=self.group,
+                )
+            )
+        if node and node not in (self.primary, *self.standbys):
+            raise Refused(self._not_running_message(node))
+        return [node] if node else [self.primary, *self.standbys]
+
+    def report_skipped(self, report: Callable[[str], None]) -> None:
+        for replica in self.view.replicas:
+            if replica.state not in _RUNNING_STATES:
+                report(
+                    msg(
+                        "postgresql_settings.skipped", "skipped: {cause}", cause=self._not_running_message(replica.node)
+                    )
+                )
+
+    def _not_running_message(self, node: str) -> str:
+        state = next(replica.state for replica in self.view.replicas if replica.node == node)
+        return msg("postgresql_settings.not_running", "the replica on {node} is {state}", node=node, state=state)
+
+    async def request(self, node: str, action: str, *arguments: str, timeout: float = 60.0) -> str:
+        return await request_on_node(self._cluster, self.database, node, action, *arguments, timeout=timeout)
+
+    async def reload(self, node: str) -> PendingRestart:
+        return PendingRestart.from_json(await self.request(node, "reload"))
+
+
+async def list_settings(servers: Servers, node: str) -> list[Setting]:
+    """Return the settings of the server on ``node``."""
+    settings, has_more = decode_page(await servers.request(node, "list-settings"))
+    while has_more:
+        page, has_more = decode_page(await servers.request(node, "list-settings", settings[-1].name))
+        settings += page
+    return settings
+
+
+async def change_settings(
+    servers: Servers, changes: Mapping[str, str | None], node: str, report: Callable[[str], None]
+) -> None:
+    """Set or reset parameters on all servers, or on ``node`` alone, and reload them."""
+    target = servers.select(node)[0]
+    if not node and not servers.database.resource.spec.shared_config:
+        raise Refused(
+            msg(
+                "postgresql_settings.not_shared",
+                "each server of {group} has its own configuration; run 'hasys postgresql config share {group}' first, "
+                "or add --node",
+                group=servers.group,
+            )
+        )
+    arguments = [name if value is None else f"{name}={value}" for name, value in changes.items()]
+    await servers.request(target, "change-settings", "node" if node else "all", *arguments)
+    for warning in find_warnings({name: value for name, value in changes.items() if value is not None}, ()):
+        report(msg("cli_member.warning", "warning: {message}", message=warning))
+    await reload_servers(servers, node, report)
+
+
+async def reload_servers(servers: Servers, node: str, report: Callable[[str], None]) -> None:
+    """Reload all running servers, or the one on ``node``, and report what needs a restart.
+
+    A standby that fails does not keep the others from being reloaded. Raise ``Refused`` afterwards.
+    """
+    errors, needs_restart = [], False
+    for name in servers.select(node):
+        try:
+            pending = await servers.reload(name)
+        except Refused as e:
+            if name == servers.primary:
+                raise
+            errors.append(str(e))
+            continue
+        needs_restart |= bool(pending.names)
+        line = msg("postgresql_settings.reloaded", "{node}: reloaded", node=name)
+        if pending.names:
+            line = msg(
+                "postgresql_settings.reloaded_pending",
+                "{node}: reloaded; pending restart: {names}",
+                node=name,
+                names=", ".join(pending.names),
+            )
+        report(line)
+    if not node:
+        servers.report_skipped(report)
+    if errors:
+        raise Refused(join_texts("; ", errors))
+    if needs_restart:
+        report(
+            msg(
+                "postgresql_settings.restart_advice",
+                "to apply these settings, run 'hasys postgresql restart {group}'",
+                group=servers.group,
+            )
+        )
+
+
+async def set_sharing(cluster: Client, name: str, *, is_shared: bool) -> None:
+    """Turn the sharing of the configuration files on or off."""
+    stored = (await find_database(cluster, name)).resource
+    resource = pb.PostgreSQL(metadata=stored.metadata, spec=stored.spec)
+    resource.metadata.resource_version = 0  # The reports of the replicas keep changing it.
+    resource.spec.shared_config = is_shared
+    await cluster.apply([pb.Object(postgresql=resource)])

@@ -1,0 +1,266 @@
+"""Put a running systemd service that has no module into a new group.
+
+The group first has only the node on which the service runs. The other nodes are changed and added only after the
+service has answered at the virtual IP. A failed attempt therefore cannot fail over, and replaces no files elsewhere.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.manifest import Manifests, load
+from hasys.api.schema.prose_fields import get_prose
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import NotFound, Refused
+from hasys.model.service_protection import Findings, Handback, Listener, Prerequisites, ServiceProfile, Takeover
+from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
+from hasys.workflows.manifests.apply import apply_manifests
+from hasys.workflows.new_services.directory import allows_split_brain
+from hasys.workflows.progress import ProgressCallback, ignore_progress
+from hasys.workflows.protection import manager_protection, service_manifest
+from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
+from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
+from hasys.workflows.protection.unprotect import unprotect_group
+from hasys.workflows.service_steps import reachable_servers, run_service_step
+from hasys.workflows.wait import wait_until_running
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+LISTEN_TIMEOUT_SECONDS = 120.0
+"""The time that a started service gets to open its port."""
+REDUNDANCY_TIMEOUT_SECONDS = 30.0
+"""The time to wait for the initial sync, which continues in the background if there is much data."""
+POLL_SECONDS = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class ProtectPlan:
+    """A group that the cluster would accept."""
+
+    profile: ServiceProfile
+    group: str
+    nodes: Sequence[str]
+    addresses: GroupAddresses | None
+    manifest: str
+    trial_manifest: str
+    """The manifest with only the first node."""
+
+
+async def select_nodes(cluster: Client, local_node: str, requested: Sequence[str]) -> list[str]:
+    """Return the nodes of the new group, starting with ``local_node``. Raises :class:`Refused`."""
+    servers = await eligible_nodes(cluster)
+    nodes = list(dict.fromkeys((local_node, *(requested or servers))))
+    if unknown := [node for node in nodes if node not in servers]:
+        raise Refused(
+            msg(
+                "module_install.ineligible_node",
+                "{node} cannot run groups; choose from {names}",
+                node=unknown[0],
+                names=", ".join(servers),
+            )
+        )
+    reachable = await reachable_servers(cluster)
+    if unreachable := [node for node in nodes if node not in reachable]:
+        raise Refused(
+            msg(
+                "protect.node_unreachable",
+                "{node} is not Ready; wait for it, or choose the nodes with --node",
+                node=unreachable[0],
+            )
+        )
+    return nodes
+
+
+async def list_protected_units(cluster: Client) -> set[str]:
+    """Return the systemd units that groups run."""
+    return {obj.systemd_unit.spec.unit for obj in (await cluster.list("SystemdUnit")).objects}
+
+
+async def check_not_protected(cluster: Client, unit: str, group: str = "", database: str = "") -> None:
+    """Raise :class:`Refused` if a group already runs the unit, or already has the name ``group``.
+
+    ``database`` is the directory of the PostgreSQL server that the unit starts, if it starts one.
+    """
+    owners = [
+        obj.systemd_unit.metadata.group
+        for obj in (await cluster.list("SystemdUnit")).objects
+        if obj.systemd_unit.spec.unit == unit
+    ]
+    owners += (
+        obj.postgresql.metadata.group
+        for obj in (await cluster.list("PostgreSQL")).objects
+        if unit == f"postgresql@{obj.postgresql.spec.cluster.replace('/', '-')}.service"
+        or database == obj.postgresql.spec.cluster
+    )
+    if owners:
+        raise Refused(
+            msg(
+                "protect.already_protected",
+                "group {group} already protects {unit}; see 'hasys status {group}'",
+                unit=unit,
+                group=owners[0],
+            )
+        )
+    if any(obj.group.metadata.name == group for obj in (await cluster.list("Group")).objects):
+        raise Refused(msg("protect.group_exists", "group {group} already exists; choose another --group", group=group))
+
+
+async def check_other_nodes(cluster: Client, nodes: Sequence[str], needed: Prerequisites) -> Findings:
+    """Return what the nodes lack, each line starting with the node's name."""
+    obstacles: list[str] = []
+    warnings: list[str] = []
+    for node in nodes:
+        if node != needed.source:
+            findings = await run_service_step(cluster, node, "check", needed, Findings)
+            obstacles += (concat(node, ": ", line) for line in findings.obstacles)
+            warnings += (concat(node, ": ", line) for line in findings.warnings)
+    return Findings(tuple(obstacles), tuple(warnings))
+
+
+async def plan_protect(
+    cluster: Client,
+    profile: ServiceProfile,
+    group: str,
+    nodes: Sequence[str],
+    address: VirtualAddress | None,
+    site_addresses: Sequence[str] = (),
+) -> ProtectPlan:
+    """Render the manifest, and check that the addresses are free and that the cluster accepts it."""
+    addresses = None if address is None else await resolve_addresses(cluster, nodes, address, site_addresses)
+    both_may_write = await allows_split_brain(cluster)
+    manifest, trial = (
+        service_manifest.render_manifest(profile, group, names, addresses, both_may_write=both_may_write)
+        for names in (nodes, nodes[:1])
+    )
+    for text in (manifest, trial):
+        await check_manifests(cluster, load_manifest(text))
+    if addresses is not None:
+        hosts = [str(item.ip) for item in (addresses.address, *addresses.site_addresses.values())]
+        await check_server_requirements(cluster, nodes, address_conflict_checks(hosts), READY_TIMEOUT_SECONDS)
+    return ProtectPlan(profile, group, nodes, addresses, manifest, trial)
+
+
+async def check_manifests(cluster: Client, manifests: Manifests) -> None:
+    """Raise :class:`Refused` if the cluster would reject the manifests."""
+    async for _ in apply_manifests(cluster, manifests, READY_TIMEOUT_SECONDS, dry_run=True):
+        pass
+
+
+def load_manifest(text: str) -> Manifests:
+    return load([(msg("protect.manifest_source", "the proposed group"), text)])
+
+
+async def execute_protect(
+    cluster: Client,
+    plan: ProtectPlan,
+    timeout: float,
+    is_listening: Callable[[Listener, str], bool],
+    on_progress: ProgressCallback = ignore_progress,
+) -> None:
+    """Stop the service and start it in its group. After any failure, call :func:`roll_back`.
+
+    ``is_listening`` returns whether the first node serves a listener's port at an address.
+    """
+    profile, (source, *others) = plan.profile, plan.nodes
+    takeover = Takeover(profile.unit, profile.sockets, profile.directories)
+    # With this record, 'hasys unprotect' restores the service even if this process is killed before the group exists.
+    await run_service_step(cluster, source, "save", _initial_state(profile, plan.group))
+    on_progress(msg("protect.restarting", "restarting {unit} in group {group}", unit=profile.unit, group=plan.group))
+    await run_service_step(cluster, source, "take-over", takeover)
+    await _apply_and_wait(cluster, plan.trial_manifest, timeout)
+    if plan.addresses is not None and profile.main_listener is not None:
+        await _wait_until_listening(
+            profile, profile.main_listener, str(plan.addresses.address.ip), is_listening, timeout
+        )
+    await run_service_step(cluster, source, "forget", plan.group)
+    for node in others:
+        on_progress(msg("protect.adding_node", "adding {node} to group {group}", node=node, group=plan.group))
+        await run_service_step(cluster, node, "take-over", takeover)
+    await _apply_and_wait(cluster, plan.manifest, timeout)
+
+
+async def roll_back(cluster: Client, profile: ServiceProfile, group: str, timeout: float) -> str:
+    """Undo a failed or interrupted attempt to protect a service, and return the node on which the service now runs."""
+    await _wait_for_pending_commands(cluster, profile.unit, timeout)
+    with suppress(NotFound):
+        return (await unprotect_group(cluster, group, timeout, enable=profile.is_enabled)).holder
+    await run_service_step(cluster, profile.prerequisites.source, "hand-back", _initial_state(profile, group))
+    return profile.prerequisites.source
+
+
+async def _wait_for_pending_commands(cluster: Client, unit: str, timeout: float) -> None:
+    """Wait for the commands on the unit that an interrupted attempt left running, because they may still stop it."""
+    deadline = asyncio.get_running_loop().time() + timeout
+    while asyncio.get_running_loop().time() < deadline:
+        operations = (obj.operation for obj in (await cluster.list("Operation")).objects)
+        pending = (item.spec for item in operations if item.status.state not in ("Succeeded", "Failed"))
+        if not any(unit in argument for spec in pending for argument in spec.command):
+            return
+        await asyncio.sleep(POLL_SECONDS)
+
+
+def _initial_state(profile: ServiceProfile, group: str) -> Handback:
+    """Return the handback that restores a service whose group was never created."""
+    source = profile.prerequisites.source
+    return Handback(group, source, (source,), (profile.unit,), enable=profile.is_enabled)
+
+
+async def wait_for_redundancy(cluster: Client, group: str) -> str:
+    """Wait briefly until the group would survive the loss of its node. Return why it would not, or ""."""
+    deadline = asyncio.get_running_loop().time() + REDUNDANCY_TIMEOUT_SECONDS
+    while True:
+        view = (await cluster.status(group)).groups[0]
+        if view.redundant:
+            return ""
+        if view.only_differences or asyncio.get_running_loop().time() > deadline:
+            return get_prose(view, "alone") or get_prose(view, "reason") or view.phase
+        await asyncio.sleep(POLL_SECONDS)
+
+
+async def take_over_on(cluster: Client, node: str, group: str) -> None:
+    """Stop and disable the services of an existing group on a new node, as ``hasys protect`` did on the others."""
+    if group == await manager_protection.find_manager_group(cluster):
+        await manager_protection.update_nodes(cluster, group, node)
+    members = {entry.name for entry in (await cluster.get("Group", group)).group.spec.nodes} - {node}
+    peer = next((name for name in await reachable_servers(cluster) if name in members), "")
+    paths = [obj.replicated_directory.spec.path for obj in (await cluster.list("ReplicatedDirectory", group)).objects]
+    for obj in (await cluster.list("SystemdUnit", group)).objects:
+        unit = obj.systemd_unit.spec.unit
+        sockets = await run_service_step(cluster, peer, "sockets", unit, tuple[str, ...]) if peer else ()
+        await run_service_step(cluster, node, "take-over", Takeover(unit, sockets, tuple(paths)))
+
+
+async def _apply_and_wait(cluster: Client, manifest: str, timeout: float) -> None:
+    manifests = load_manifest(manifest)
+    async for _ in apply_manifests(cluster, manifests, timeout):
+        pass
+    await wait_until_running(cluster, map(ref_of, manifests.objects), timeout)
+
+
+async def _wait_until_listening(
+    profile: ServiceProfile,
+    listener: Listener,
+    address: str,
+    is_listening: Callable[[Listener, str], bool],
+    timeout: float,
+) -> None:
+    deadline = asyncio.get_running_loop().time() + min(timeout, LISTEN_TIMEOUT_SECONDS)
+    while not await asyncio.to_thread(is_listening, listener, address):
+        if asyncio.get_running_loop().time() > deadline:
+            raise Refused(
+                msg(
+                    "protect.not_listening",
+                    "{unit} started, but does not listen on {port} at {address}; configure it to listen on all "
+                    "addresses",
+                    unit=profile.unit,
+                    port=listener,
+                    address=address,
+                )
+            )
+        await asyncio.sleep(POLL_SECONDS)

@@ -1,0 +1,155 @@
+"""Render the manifest of a group for a service that has no module."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from ipaddress import IPv4Interface
+from typing import Any
+
+import yaml
+
+from hasys.model.service_protection import ServiceProfile
+from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses
+
+DEFAULT_TIMEOUT_SECONDS = 90
+"""The default start and stop timeout of a SystemdUnit."""
+STOP_MARGIN_SECONDS = 30
+"""The time that the group's other resources get to stop after the service."""
+
+_ROUTE_REPLIES = """\
+address=$0 table=$1; shift
+device=$(ip -4 -o address show to "$address" | { read -r _ name _; echo "$name"; })
+{ ip -4 route show scope link; ip -4 route show scope global; } | sed 's/ linkdown//' | while read -r route; do
+  case "$route " in *" dev $device "*) route="$(echo "$route" | sed 's/ src [^ ]*//') src $address" ;; esac
+  ip route replace table "$table" $route
+done
+for port; do
+  ip rule delete ipproto udp sport "$port" table "$table" 2>/dev/null
+  ip rule add ipproto udp sport "$port" table "$table" || exit
+done
+"""
+"""Makes the virtual IP the source of the replies from some UDP ports.
+
+A server with a wildcard socket otherwise replies from the node's own address, and its clients drop such replies. The
+kernel removes the routes together with the virtual IP, so a fence leaves only a rule without effect on that network.
+"""
+_CHECK_ROUTES = 'ip -4 route show table "$1" | grep -qF " src $0"'
+_UNROUTE_REPLIES = (
+    'while ip rule delete table "$0" 2>/dev/null; do :; done; ip route flush table "$0" 2>/dev/null; true'
+)
+
+
+def default_group_name(unit: str) -> str:
+    """Return the name of a unit as a valid group name."""
+    return _to_label(unit.removesuffix(".service").removesuffix(".socket"))[:40].strip("-")
+
+
+def udp_ports_without_reply_address(profile: ServiceProfile) -> list[int]:
+    return sorted({listener.port for listener in profile.listeners if listener.replies_from_own_address})
+
+
+def can_route_replies(addresses: GroupAddresses) -> bool:
+    """Return whether the group has the one IPv4 address that the routing of UDP replies supports."""
+    return isinstance(addresses.address, IPv4Interface) and not addresses.remote_nodes
+
+
+def render_manifest(
+    profile: ServiceProfile,
+    group: str,
+    nodes: Sequence[str],
+    addresses: GroupAddresses | None,
+    *,
+    both_may_write: bool = False,
+) -> str:
+    """Return the manifest. The first of the ``nodes`` has the service's data."""
+    stop_seconds = max(profile.stop_seconds, DEFAULT_TIMEOUT_SECONDS)
+    group_spec = {
+        "nodes": [{"name": node, "priority": 100 - 10 * n} for n, node in enumerate(nodes)],
+        "failover": {"stopTimeout": f"{stop_seconds + STOP_MARGIN_SECONDS}s"},
+    }
+    members = [*_storage(profile, group, nodes[0], both_may_write)]
+    if addresses is not None:
+        members += _network(profile, group, nodes, addresses)
+    service: dict[str, Any] = {"unit": profile.unit, "after": [name for _, name, _ in members]}
+    for field, seconds in (("startTimeout", profile.start_seconds), ("stopTimeout", profile.stop_seconds)):
+        if seconds > DEFAULT_TIMEOUT_SECONDS:
+            service[field] = f"{seconds}s"
+    members.append(("SystemdUnit", f"{group}-service", service))
+    if check := _health_check(profile):
+        # The delays leave time for a service that opens its port only after it has loaded its data.
+        restart = {"resource": f"{group}-service", "startTime": "60s"}
+        schedule = {"interval": "10s", "startDelay": "60s", "action": "Restart", "restart": restart}
+        members.append(("Monitor", f"{group}-answers", check | schedule))
+    if any(kind == "Command" for kind, _, _ in members) and addresses is not None:
+        # hasys restores a virtual IP that was removed, but the routes were removed with it.
+        command = ["sh", "-c", _CHECK_ROUTES, str(addresses.address.ip), _routing_table(addresses)]
+        spec = {"script": {"command": command}, "action": "Restart", "restart": {"resource": f"{group}-replies"}}
+        members.append(("Monitor", f"{group}-routes", spec))
+    documents = [
+        {"apiVersion": "hasys/v1", "kind": "Group", "metadata": {"name": group}, "spec": group_spec},
+        *(
+            {"apiVersion": "hasys/v1", "kind": kind, "metadata": {"name": name, "group": group}, "spec": spec}
+            for kind, name, spec in members
+        ),
+    ]
+    return yaml.safe_dump_all(documents, sort_keys=False, allow_unicode=True, default_flow_style=None, width=120)
+
+
+_Member = tuple[str, str, dict[str, Any]]
+"""The kind, name and spec of a resource or monitor."""
+
+
+def _storage(profile: ServiceProfile, group: str, source: str, both_may_write: bool) -> Iterator[_Member]:
+    for role, paths in (("config", profile.config_directories), ("data", profile.data_directories)):
+        for number, path in enumerate(paths, 1):
+            spec: dict[str, Any] = {
+                "path": path,
+                "firstCopy": source,
+                **({"bothMayWrite": True} if both_may_write else {}),
+            }
+            if excluded := [name.removeprefix(f"{path}/") for name in profile.excluded if name.startswith(f"{path}/")]:
+                spec["exclude"] = excluded
+            yield "ReplicatedDirectory", _numbered(f"{group}-{role}", number), spec
+    for number, file in enumerate(profile.files, 1):
+        # With its content in the manifest, the file cannot be taken from a node that has the package's default.
+        spec = {"path": file.path, "owner": file.owner, "group": file.group, "mode": file.mode, "content": file.content}
+        yield "ConfigFile", _numbered(f"{group}-file", number), spec
+
+
+def _network(profile: ServiceProfile, group: str, nodes: Sequence[str], addresses: GroupAddresses) -> Iterator[_Member]:
+    local_nodes = [node for node in nodes if node not in addresses.remote_nodes]
+    restriction = {"nodes": local_nodes} if len(local_nodes) < len(nodes) else {}
+    yield "VirtualIP", f"{group}-ip", {"address": str(addresses.address), **restriction}
+    for site, address in addresses.site_addresses.items():
+        if site_nodes := [node for node in addresses.nodes_at(site) if node in nodes]:
+            yield "VirtualIP", f"{group}-ip-{site}", {"address": str(address), "nodes": site_nodes}
+    if (ports := udp_ports_without_reply_address(profile)) and can_route_replies(addresses):
+        table = _routing_table(addresses)
+        run = ["sh", "-c", _ROUTE_REPLIES, str(addresses.address.ip), table, *map(str, ports)]
+        undo = ["sh", "-c", _UNROUTE_REPLIES, table]
+        yield (
+            "Command",
+            f"{group}-replies",
+            {"run": {"command": run}, "undo": {"command": undo}, "after": [f"{group}-ip"]},
+        )
+
+
+def _routing_table(addresses: GroupAddresses) -> str:
+    """Return the virtual IP as a number, which no other group can have."""
+    return str(int(addresses.address.ip))
+
+
+def _health_check(profile: ServiceProfile) -> dict[str, Any]:
+    listener = profile.main_listener
+    if listener is not None and listener.protocol == "tcp":
+        return {"tcp": {"port": listener.port}, "atVirtualIP": True}
+    return {"process": {"names": [profile.unsupervised_program]}} if profile.unsupervised_program else {}
+
+
+def _numbered(name: str, number: int) -> str:
+    return name if number == 1 else f"{name}-{number}"
+
+
+def _to_label(text: str) -> str:
+    return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")

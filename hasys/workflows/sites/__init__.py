@@ -1,0 +1,1 @@
+"""Move the cluster to another site, or recover it there."""
