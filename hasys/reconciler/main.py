@@ -74,17 +74,17 @@ from hasys.reconciler.network.farm_lookup import find_farm
 from hasys.reconciler.network.migration_tunnels import TunnelService
 from hasys.reconciler.network.virtual_ip_index import AddressIndex
 from hasys.reconciler.pooler_environment import build_pooler_environment
-from hasys.reconciler.replicas import postgresql as postgres_replicas
-from hasys.reconciler.replicas.database_requests import handle_database_request
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.interfaces import CompositeReplicaManager
 from hasys.reconciler.replicas.ocf_promotable import PromotableInstanceManager
-from hasys.reconciler.replicas.postgresql import PostgresReplicaManager, make_replica_factory
+from hasys.reconciler.replicas.postgresql import manager as postgres_replicas
+from hasys.reconciler.replicas.postgresql.database_requests import handle_database_request
+from hasys.reconciler.replicas.postgresql.manager import PostgresReplicaManager, make_replica_factory
+from hasys.reconciler.replicas.postgresql.two_node_record_keeper import TwoNodeContext
 from hasys.reconciler.replicas.rebuild import rebuild_replicas
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.replicas.standalone_flag import DIRECTORIES, StandaloneFlag
-from hasys.reconciler.replicas.two_node_record_keeper import TwoNodeContext
 from hasys.reconciler.work_queue import FORGET, WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, KEPT_DIR, Cgroup, node_cgroup_path

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.replicas.postgresql import PostgresReplicaManager
+from hasys.reconciler.replicas.postgresql.manager import PostgresReplicaManager
 from hasys.resources import spec_defaults
 from hasys.resources.pooler.interfaces import PooledDatabase, PoolerEnvironment, Primary, Server
 from hasys.v1 import objects_pb2 as pb

@@ -9,7 +9,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused
 from hasys.reconciler.cluster import persistent_object_cache
-from hasys.reconciler.replicas import two_node_record_file
+from hasys.reconciler.replicas.postgresql import two_node_record_file
 
 
 def check_can_be_promoted(config: NodeConfig, group: str) -> None:

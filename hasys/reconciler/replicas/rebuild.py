@@ -6,7 +6,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.replica_rebuild import RebuildRequest
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
-from hasys.reconciler.replicas.postgresql import PostgresReplicaManager
+from hasys.reconciler.replicas.postgresql.manager import PostgresReplicaManager
 
 
 async def rebuild_replicas(

@@ -26,7 +26,7 @@ from hasys.reconciler.cluster.store_client import AgentReport, WatchBatch
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
 from hasys.reconciler.guard.address_filter_registration import AddressRegistrar
-from hasys.reconciler.replicas.postgresql import PostgresContext, PostgresReplicaManager
+from hasys.reconciler.replicas.postgresql.manager import PostgresContext, PostgresReplicaManager
 from hasys.reconciler.work_queue import WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup

@@ -36,7 +36,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
         "reconciler/network/dns_targets.py", "api/schema/kinds/load_balancer.py", "api/schema/kinds/netbios_name.py",
         # A pooler and a database listen on the addresses of their group.
-        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "workflows/postgresql/pooler.py",
+        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql/manager.py",
+        "workflows/postgresql/pooler.py",
         # The nodes of a protected web manager redirect to its address.
         "workflows/protection/manager_protection.py",
         # 'hasys init' offers a first address.
@@ -136,7 +137,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "NetbiosName": ("node/doctor/", "reconciler/network/dns_targets.py", "resources/registry.py"),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (
-        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql.py", "resources/registry.py",
+        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql/manager.py", "resources/registry.py",
         "workflows/postgresql/pooler.py",
     ),
     # An OCF agent has the same name.

@@ -9,7 +9,7 @@ from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
-from hasys.reconciler.replicas.postgresql import BROKEN_RETRY_SECONDS
+from hasys.reconciler.replicas.postgresql.manager import BROKEN_RETRY_SECONDS
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.v1 import objects_pb2 as pb

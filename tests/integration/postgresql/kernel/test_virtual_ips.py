@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.reconciler.replicas.postgresql import find_database_addresses
+from hasys.reconciler.replicas.postgresql.manager import find_database_addresses
 from hasys.resources.postgresql.configuration.monitor import report_configuration
 from hasys.resources.postgresql.sql_session import Session
 from hasys.v1 import objects_pb2 as pb

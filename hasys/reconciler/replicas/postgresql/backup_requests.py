@@ -6,7 +6,7 @@ import json
 from collections.abc import Sequence
 
 from hasys.model import postgresql_backup_actions as actions
-from hasys.reconciler.replicas.postgresql import ManagedReplica
+from hasys.reconciler.replicas.postgresql.manager import ManagedReplica
 from hasys.resources.postgresql.backup.primary import request_backup
 from hasys.resources.postgresql.backup.setup_checks import check_standby, prepare_primary
 from hasys.v1 import objects_pb2 as pb

@@ -23,7 +23,7 @@ from hasys.resources.postgresql.patroni_checks import DEFAULT_PORT, EndpointSett
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX
 
 if TYPE_CHECKING:
-    from hasys.reconciler.replicas.postgresql import ManagedReplica, PostgresContext
+    from hasys.reconciler.replicas.postgresql.manager import ManagedReplica, PostgresContext
 
 log = logging.getLogger(__name__)
 

@@ -30,7 +30,7 @@ from hasys.resources.postgresql.upgrade.switch import VersionSwitch
 from hasys.util import dataclass_json
 
 if TYPE_CHECKING:
-    from hasys.reconciler.replicas.postgresql import ManagedReplica, PostgresContext
+    from hasys.reconciler.replicas.postgresql.manager import ManagedReplica, PostgresContext
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from hasys.model.postgresql_settings import encode_page
-from hasys.reconciler.replicas.postgresql import ManagedReplica
+from hasys.reconciler.replicas.postgresql.manager import ManagedReplica
 from hasys.resources.postgresql.configuration import actions
 
 

@@ -8,9 +8,9 @@ from hasys.model import major_upgrade_steps
 from hasys.model.coded_messages import msg
 from hasys.model.database_request import DatabaseRequest
 from hasys.model.errors import Refused
-from hasys.reconciler.replicas import backup_requests, database_config_requests, restore_requests
-from hasys.reconciler.replicas.major_upgrade import handle_upgrade_step
-from hasys.reconciler.replicas.postgresql import ManagedReplica, PostgresReplicaManager
+from hasys.reconciler.replicas.postgresql import backup_requests, database_config_requests, restore_requests
+from hasys.reconciler.replicas.postgresql.major_upgrade import handle_upgrade_step
+from hasys.reconciler.replicas.postgresql.manager import ManagedReplica, PostgresReplicaManager
 
 Handler = Callable[[ManagedReplica, Sequence[str]], Awaitable[str]]
 """Carries out an action with its arguments, and returns at most 4 KiB of output. It raises ``HasysError``."""

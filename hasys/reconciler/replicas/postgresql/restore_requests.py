@@ -17,7 +17,7 @@ from hasys.model.postgresql_restore import (
     RecoveryResult,
     RecoveryTarget,
 )
-from hasys.reconciler.replicas.postgresql import ManagedReplica
+from hasys.reconciler.replicas.postgresql.manager import ManagedReplica
 from hasys.util import dataclass_json
 
 _Step = Callable[[RecoveryTarget, ReplicaRecord], Awaitable[RecoveryResult]]

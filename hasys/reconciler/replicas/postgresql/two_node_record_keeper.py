@@ -31,7 +31,8 @@ from hasys.model.two_node_replica_record import (
     take_by_override,
 )
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.replicas import standalone_flag, two_node_record_file
+from hasys.reconciler.replicas import standalone_flag
+from hasys.reconciler.replicas.postgresql import two_node_record_file
 from hasys.store.record_conversion import replica_record_message, replica_record_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
