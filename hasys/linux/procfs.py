@@ -39,6 +39,27 @@ def started_at(pid: int) -> int | None:
     return status.start_time if status is not None and status.is_alive else None
 
 
+def process_tree(pid: int) -> list[int]:
+    """Return a process and its descendants, parents first."""
+    tree = [pid]
+    for parent in tree:
+        tree += {int(child) for text in _read_threads(parent, "children") for child in text.split()} - set(tree)
+    return tree
+
+
+def activity(pid: int) -> list[str]:
+    """Return a value that changes whenever a process runs: the CPU times and context switches of its threads."""
+    times = [ticks for text in _read_threads(pid, "stat") for ticks in text.rpartition(") ")[2].split()[11:13]]
+    return times + [line for text in _read_threads(pid, "status") for line in text.split("\n") if "ctxt_" in line]
+
+
+def _read_threads(pid: int, name: str) -> list[str]:
+    try:
+        return [read_value(f"/proc/{pid}/task/{thread}/{name}") for thread in os.listdir(f"/proc/{pid}/task")]
+    except OSError:
+        return []
+
+
 def read_value(path: Path | str) -> str:
     """Return the stripped content of a kernel file, or "" if it cannot be read."""
     try:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.output_decoding import decode_korean
 
 _BOM = "\ufeff"
 """A decoded byte order mark. It appears at the start of a file, and wherever files were concatenated."""
@@ -53,7 +54,7 @@ def _detect_and_decode(name: str, data: bytes) -> tuple[str, str]:
         bad_offset = error.start
     if b"\0" in data:
         raise Refused(msg("encoding.not_text", "{path}: not a text file", path=name))
-    korean = _decode_korean(data)
+    korean = decode_korean(data)
     if korean is None:
         line = data.count(b"\n", 0, bad_offset) + 1
         raise Refused(
@@ -83,22 +84,3 @@ def _detect_utf16_or_utf32(data: bytes) -> str:
     if min(high, low) or max(high, low) * 4 < len(data):  # fewer than half of the characters are ASCII
         return ""
     return "utf-16-be" if high else "utf-16-le"
-
-
-def _decode_korean(data: bytes) -> str | None:
-    """Decode the data as CP949 if it is almost certainly Korean, and return None otherwise.
-
-    Decoded as CP949, Chinese text contains Chinese characters. Japanese and Western text contain syllables outside the
-    2,350 of EUC-KR, which Korean almost never needs.
-    """
-    try:
-        text = data.decode("cp949")
-    except UnicodeDecodeError:
-        return None
-    letters = [c for c in text if c.isalpha() and not c.isascii() and not "\uff01" <= c <= "\uff5e"]  # full-width ASCII
-    rare = 0
-    for letter in letters:
-        if not "\uac00" <= letter <= "\ud7a3" and not "\u3131" <= letter <= "\u318e":
-            return None
-        rare += len(letter.encode("euc_kr")) > 2  # syllables outside the 2,350 take eight bytes
-    return text if letters and rare * 8 <= len(letters) else None
