@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, settings
 pytest.register_assert_rewrite("tests.support")  # It must precede the first import from that package.
 
 from tests.support import blocking, loops  # noqa: E402
+from tests.support.waiting import InstantClock  # noqa: E402
 
 pytest_plugins = ["tests.results", "tests.sample", "tests.skips", "tests.smoke"]
 
@@ -52,3 +53,10 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def anyio_backend() -> str:
     """Use asyncio, as hasys does. Directories that run in virtual time override this fixture."""
     return "asyncio"
+
+
+@pytest.fixture
+def instant_waits(monkeypatch: pytest.MonkeyPatch) -> InstantClock:
+    """Let the waits of ``hasys.util.waiting`` make all their attempts without pausing. Use it only against fakes."""
+    monkeypatch.setattr("hasys.util.waiting.clock", clock := InstantClock())
+    return clock

@@ -5,11 +5,23 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+import trio
 from trio.testing import MockClock
+
+from hasys.util import waiting
 
 __all__ = ["anyio_backend"]
 
 
+class _TrioClock(waiting.Clock):
+    def loop_time(self) -> float:
+        return trio.current_time()
+
+    async def sleep_async(self, seconds: float) -> None:
+        await trio.sleep(seconds)
+
+
 @pytest.fixture
-def anyio_backend() -> tuple[str, dict[str, Any]]:
+def anyio_backend(monkeypatch: pytest.MonkeyPatch) -> tuple[str, dict[str, Any]]:
+    monkeypatch.setattr(waiting, "clock", _TrioClock())
     return "trio", {"clock": MockClock(autojump_threshold=0)}

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from hasys.model.timing import PROFILES
+from hasys.util.waiting import Clock
 
 LIMIT_SECONDS = 60.0
 """A timeout far above what any operation takes on a busy machine, so that only a real failure reaches it."""
@@ -31,3 +32,23 @@ async def until(condition: Callable[[], bool], describe_state: Callable[[], obje
         if asyncio.get_running_loop().time() > deadline:
             raise TimeoutError(f"not so within {LIMIT_SECONDS:g} s: {describe_state()}")
         await asyncio.sleep(0.005)
+
+
+class InstantClock(Clock):
+    """A clock for the product's waits that only their pauses advance. The pauses take no real time."""
+
+    seconds = 0.0
+
+    def now(self) -> float:
+        return self.seconds
+
+    def sleep(self, seconds: float) -> None:
+        self.seconds += seconds
+
+    def loop_time(self) -> float:
+        return self.seconds
+
+    async def sleep_async(self, seconds: float) -> None:
+        end = self.seconds + seconds  # The pauses of concurrent waits overlap.
+        await asyncio.sleep(0)
+        self.seconds = max(self.seconds, end)
