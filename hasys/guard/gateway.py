@@ -6,7 +6,6 @@ The rules are in :mod:`hasys.lease.gateway_rights`, and the design is in docs/de
 from __future__ import annotations
 
 import json
-import os
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -26,6 +25,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.gateway_limits import MAX_GROUPS
 from hasys.model.value_class import value_class
+from hasys.util.files import sync_directory
 
 RECORDS_FILE = "gateway"
 """The name of the file in the data directory that holds the sole-owner records."""
@@ -42,11 +42,7 @@ def load_records(path: Path) -> RecordFile:
     """
     try:
         # The previous guard may have replaced the file without syncing the directory, and the old content could return.
-        directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+        sync_directory(path.parent)
         entries = json.loads(path.read_bytes())
         superseded = frozenset(group for group, entry in entries.items() if entry.get("superseded"))
         return RecordFile(

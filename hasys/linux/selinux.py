@@ -84,13 +84,13 @@ def set_type(path: Path, file_type: str) -> None:
         set_label(path, _with_level(f"system_u:object_r:{file_type}"))
 
 
-def label_replacement(new: Path, path: Path) -> None:
+def label_replacement(new: Path, path: Path, *, use_policy: bool) -> None:
     """Label the file ``new``, which is about to be renamed to ``path``.
 
-    It gets the label of the file that it replaces, or else the label that the policy assigns to the path.
+    It gets the label of the file that it replaces, or else, with ``use_policy``, the policy's label for the path.
     """
     if mode():
-        set_label(new, label_of(path) or default_label(path, stat.S_IFREG))
+        set_label(new, label_of(path) or (default_label(path, stat.S_IFREG) if use_policy else ""))
 
 
 def make_directories(path: Path) -> None:

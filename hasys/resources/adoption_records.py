@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 from pathlib import Path
 from typing import Any
 
 from hasys.linux.procfs import boot_id
+from hasys.util.files import replace_file
 
 
 class RuntimeRecords:
@@ -38,9 +38,7 @@ class RuntimeRecords:
     def write(self, group: str, name: str, record: dict[str, Any]) -> None:
         file = self._path(group, name)
         file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        temp_file = file.with_suffix(".new")
-        temp_file.write_text(json.dumps({**record, "boot": self.boot_id}))
-        os.replace(temp_file, file)
+        replace_file(file, json.dumps({**record, "boot": self.boot_id}).encode(), durable=False)
 
     def delete(self, group: str, name: str) -> None:
         self._path(group, name).unlink(missing_ok=True)

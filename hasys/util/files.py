@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 import sys
+import zlib
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from hasys.linux import syscalls
+from hasys.linux import selinux, syscalls
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.text_file_decoding import decode
@@ -21,6 +23,7 @@ if sys.platform == "win32":
 
 PUBLIC_MODE = 0o644
 """The mode of a world-readable file."""
+_MAX_NAME_BYTES = 255
 
 
 def read_text(path: Path) -> str:
@@ -42,9 +45,43 @@ def read_or_empty(path: Path) -> bytes:
         return b""
 
 
-def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Create or replace one file atomically. See :func:`replace_files`."""
-    replace_files({path: (content, mode)})
+def replace_file(
+    path: Path,
+    content: bytes,
+    mode: int = 0o600,
+    *,
+    owner: tuple[int, int] | None = None,
+    durable: bool = True,
+    policy_label: bool = False,
+) -> None:
+    """Create or replace one file atomically. See :func:`replacing`."""
+    with replacing(path, mode, owner=owner, durable=durable, policy_label=policy_label) as file:
+        file.write(content)
+
+
+@contextmanager
+def replacing(
+    path: Path,
+    mode: int = 0o600,
+    *,
+    owner: tuple[int, int] | None = None,
+    durable: bool = True,
+    policy_label: bool = False,
+) -> Iterator[BinaryIO]:
+    """Yield a new file that replaces ``path`` atomically when the block ends without an error. May raise ``OSError``.
+
+    ``owner`` is a user ID and a group ID. Without ``durable`` nothing is synced, which suits files below /run. The file
+    keeps the SELinux label of the one that it replaces. If there is none, it inherits a label from its directory, or
+    gets the one that the policy assigns to the path if ``policy_label`` is set. Concurrent writers of one path need a
+    lock; without it, the earlier one fails.
+    """
+    with _temporary_path(path) as temporary:
+        with _creating(temporary, mode, owner, durable=durable) as file:
+            selinux.label_replacement(temporary, path, use_policy=policy_label)
+            yield file
+        portable_files.replace(temporary, path)
+    if durable:
+        sync_directory(path.parent)
 
 
 def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
@@ -53,32 +90,78 @@ def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
     After a crash or with a full disk, each file is either entirely old or entirely new. No file is replaced until all
     the new contents are on disk. May raise ``OSError``.
     """
-    staged: dict[Path, Path] = {}
-    try:
+    with ExitStack() as stack:
+        staged = {path: stack.enter_context(_temporary_path(path)) for path in contents}
         for path, (content, mode) in contents.items():
-            temporary = path.with_name(f".{path.name}.new")
-            temporary.unlink(missing_ok=True)  # also removes a planted symbolic link
-            staged[temporary] = path
-            create_and_sync_file(temporary, content, mode)
-        for temporary, path in staged.items():
+            with _creating(staged[path], mode) as file:
+                selinux.label_replacement(staged[path], path, use_policy=False)
+                file.write(content)
+        for path, temporary in staged.items():
             portable_files.replace(temporary, path)
-    except OSError:
-        for temporary in staged:  # free the space, as the disk may be full
-            with suppress(OSError):
-                temporary.unlink(missing_ok=True)
-        raise
     for directory in {path.parent for path in contents}:
         sync_directory(directory)
 
 
+def replace_symlink(path: Path, target: Path, *, owner: tuple[int, int] | None = None, durable: bool = True) -> None:
+    """Make ``path`` a symbolic link to ``target`` atomically. May raise ``OSError``."""
+    with _temporary_path(path) as temporary:
+        temporary.symlink_to(target)
+        _set_owner(temporary, owner)
+        portable_files.replace(temporary, path)
+    if durable:
+        sync_directory(path.parent)
+
+
 def create_and_sync_file(path: Path, content: bytes | str, mode: int = 0o600) -> None:
     """Create a file that has ``mode`` from the start, and write and sync its content. May raise ``OSError``."""
-    descriptor = portable_files.open_file(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    with open(descriptor, "wb") as file:  # unlike os.write, this writes everything or raises
-        portable_files.set_mode(descriptor, mode)
+    with _creating(path, mode) as file:
         file.write(content.encode() if isinstance(content, str) else content)
+
+
+class _ConcurrentWrite(OSError):
+    """Another writer has taken the name of a file that is being written."""
+
+
+@contextmanager
+def _temporary_path(path: Path) -> Iterator[Path]:
+    """Yield a free name beside ``path``. It is always the same, so that crashes do not accumulate files."""
+    name = f".{path.name}.hasys-new"
+    if len(encoded := os.fsencode(name)) > _MAX_NAME_BYTES:
+        name = f".{zlib.crc32(encoded):x}.hasys-new"
+    temporary = path.with_name(name)
+    temporary.unlink(missing_ok=True)  # also removes a planted symbolic link
+    try:
+        yield temporary
+    except (_ConcurrentWrite, FileExistsError):
+        raise  # The name belongs to the other writer.
+    except BaseException:
+        with suppress(OSError):  # free the space, as the disk may be full
+            temporary.unlink()
+        raise
+
+
+@contextmanager
+def _creating(
+    path: Path, mode: int, owner: tuple[int, int] | None = None, *, durable: bool = True
+) -> Iterator[BinaryIO]:
+    descriptor = portable_files.open_file(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if owner else mode)
+    with open(descriptor, "wb") as file:  # unlike os.write, this writes everything or raises
+        _set_owner(descriptor, owner)
+        portable_files.set_mode(descriptor, mode)  # A change of the owner clears mode bits.
+        yield file
         file.flush()
-        os.fsync(descriptor)
+        if durable:
+            os.fsync(descriptor)
+        status = os.fstat(descriptor)
+        if not status.st_nlink and not os.path.samestat(status, path.lstat()):  # Some file systems count no links.
+            raise _ConcurrentWrite(errno.EBUSY, os.strerror(errno.EBUSY), str(path))
+
+
+def _set_owner(target: int | Path, owner: tuple[int, int] | None) -> None:
+    if sys.platform == "win32":
+        return
+    if owner:
+        os.chown(target, *owner, follow_symlinks=isinstance(target, int))
 
 
 @contextmanager

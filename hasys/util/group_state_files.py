@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 
+from hasys.util.files import PUBLIC_MODE, replace_file
+
 log = logging.getLogger(__name__)
 _DIRECTORY = "group-states"
 
@@ -42,9 +44,7 @@ def write(run_dir: Path, group: str, state: GroupState) -> bool:
             file.unlink(missing_ok=True)
         elif (entry := _read_record(file)) is None or entry.state is not state:
             file.parent.mkdir(exist_ok=True)
-            temporary = file.with_name(f".{group}")
-            temporary.write_text(f"{state} {time.monotonic()}")
-            temporary.replace(file)
+            replace_file(file, f"{state} {time.monotonic()}".encode(), PUBLIC_MODE, durable=False)
     except OSError as error:
         log.warning("%s: %s", file, error.strerror)
         return False

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.util.role_lock import ProcessIdentity
 
 
@@ -25,9 +26,8 @@ class PackageHolds:
         """Create or renew the holds of these processes. Raises ``OSError``."""
         self._directory.mkdir(exist_ok=True)
         for process in filter(None, map(ProcessIdentity.of_live_process, pids)):
-            temporary = self._directory.with_name(f".hold-{process.pid}")
-            temporary.write_text(str(time.monotonic()))
-            temporary.replace(self._directory / f"{process.pid}-{process.start_time}")
+            file = self._directory / f"{process.pid}-{process.start_time}"
+            replace_file(file, str(time.monotonic()).encode(), PUBLIC_MODE, durable=False)
 
     def release(self, pids: Iterable[int] = ()) -> None:
         """Remove the holds of these processes and of all processes that have exited. Raises ``OSError``."""

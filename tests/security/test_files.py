@@ -59,7 +59,7 @@ def test_renewed_key_is_private_and_leaves_no_temporary_file(hasys: Run, cluster
     finally:
         os.umask(mask)
     assert stat.S_IMODE((cluster_dir / "n1" / "node.key").stat().st_mode) == 0o600
-    assert [p.name for p in (cluster_dir / "n1").iterdir() if p.name.endswith(".new")] == []
+    assert [p.name for p in (cluster_dir / "n1").iterdir() if p.name.endswith((".new", ".hasys-new"))] == []
 
 
 @proves("T57")
@@ -118,7 +118,7 @@ def test_symlink_at_temporary_path_of_state_file_is_not_followed(tmp_path: Path)
     victim = tmp_path / "victim"
     victim.write_text("precious")
     plan = tmp_path / "plan"
-    plan.with_suffix(".new").symlink_to(victim)
+    plan.with_name(".plan.hasys-new").symlink_to(victim)
     StateFile(plan).save(PersistentState())
     assert victim.read_text() == "precious"
     assert not plan.is_symlink()

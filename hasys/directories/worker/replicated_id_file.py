@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.directories.protocol.changes import ObjectId
+from hasys.util.files import replace_file
 
 
 class ReplicatedIdFile:
@@ -26,7 +27,5 @@ class ReplicatedIdFile:
         """Replace the ID. After an error, the earlier ID stays and more objects are preserved."""
         if id != self.id:
             with suppress(OSError):
-                temporary = self._path.with_name(f"{self._path.name}.new")
-                temporary.write_bytes(id)
-                temporary.replace(self._path)
+                replace_file(self._path, id, durable=False)
                 self.id = id

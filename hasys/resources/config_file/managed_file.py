@@ -15,10 +15,12 @@ from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
-from hasys.linux import selinux
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
-from hasys.util.files import create_and_sync_file, signature, sync_directory
+from hasys.util.files import (
+    replacing,
+    signature,
+)
 
 DIGEST_XATTR = "trusted.hasys.written"
 """The extended attribute that holds the digest of the content that hasys last wrote."""
@@ -140,19 +142,14 @@ class ManagedFile:
         user's edit of it.
         """
         path = self.path
-        temp_file = path.with_name(f".{path.name}.hasys-new")
         try:
             backup = _create_hard_link_backup(path) if keep_backup else None
-            temp_file.unlink(missing_ok=True)
-            create_and_sync_file(temp_file, content)
-            _copy_ownership_and_acls(temp_file, path, ownership)
-            selinux.label_replacement(temp_file, path)
-            self._record_write(temp_file, content if rejected is None else rejected)
-            temp_file.replace(path)
-            sync_directory(path.parent)
+            with replacing(path, policy_label=True) as file:
+                file.write(content)
+                file.flush()  # A write can clear mode bits.
+                _copy_ownership_and_acls(file.fileno(), path, ownership)
+                self._record_write(file.fileno(), content if rejected is None else rejected)
         except OSError as e:
-            with suppress(OSError):
-                temp_file.unlink(missing_ok=True)
             raise PermanentError(f"{path}: {e.strerror}") from None
         return backup
 
@@ -163,7 +160,7 @@ class ManagedFile:
         if snapshot.content == content and not is_marked:
             self._record_write(self.path, content)
 
-    def _record_write(self, path: Path, content: bytes) -> None:
+    def _record_write(self, path: Path | int, content: bytes) -> None:
         _write_xattr(path, DIGEST_XATTR, digest(content))
         _write_xattr(path, HISTORY_XATTR, self._history)
 
@@ -184,7 +181,7 @@ def _read_xattr(fd: int, name: str) -> str:
         raise
 
 
-def _write_xattr(path: Path, name: str, value: str) -> None:
+def _write_xattr(path: Path | int, name: str, value: str) -> None:
     """Store a fact about a write. Without extended attributes, every difference counts as a user's edit.
 
     Such content is therefore always backed up.
@@ -196,7 +193,7 @@ def _write_xattr(path: Path, name: str, value: str) -> None:
             raise
 
 
-def _copy_ownership_and_acls(new: Path, old: Path, ownership: FileOwnership) -> None:
+def _copy_ownership_and_acls(new: Path | int, old: Path, ownership: FileOwnership) -> None:
     """Give ``new`` the owner, mode, labels and ACLs of ``old``, overridden by ``ownership``."""
     try:
         before = old.stat()

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import logging
-import os
 from collections.abc import Callable, Container
 from pathlib import Path
 
@@ -26,6 +25,7 @@ from hasys.resources.driver import ResourceInstance, TemporaryError
 from hasys.resources.ocf.actions import ActionRunner
 from hasys.resources.ocf.instance_record import InstanceRecord, stop_instance
 from hasys.util import stop_markers
+from hasys.util.files import replace_file
 
 log = logging.getLogger(__name__)
 
@@ -50,12 +50,10 @@ class StopMarker:
 
     def write(self, record: InstanceRecord) -> None:
         """Create or update the marker. Raise :class:`TemporaryError` if it cannot be written."""
-        temporary = Path(f"{self.path}.new")
         try:
             for directory in (self.path.parent.parent, self.path.parent):
                 directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-            temporary.write_text(json.dumps({**record.to_json(), "boot": self._boot_id}))
-            os.replace(temporary, self.path)
+            replace_file(self.path, json.dumps({**record.to_json(), "boot": self._boot_id}).encode(), durable=False)
         except OSError as e:
             raise TemporaryError(f"{self.path}: {e.strerror}") from None
 

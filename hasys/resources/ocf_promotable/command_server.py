@@ -16,6 +16,7 @@ from hasys.ocf.environment import SYSTEM_PATH
 from hasys.resources.driver import TemporaryError
 from hasys.resources.ocf_promotable import command_stub
 from hasys.resources.ocf_promotable.commands import COMMANDS, FEATURE_SET, NOT_CONNECTED, Response
+from hasys.util.files import replace_file
 
 MAX_REQUEST_BYTES = 64 * 1024
 REQUEST_TIMEOUT_SECONDS = 20.0
@@ -65,12 +66,10 @@ class CommandServer:
 
     def _install_commands(self) -> None:
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        program, temporary = self._directory / ".stub", self._directory / ".stub.new"
+        program = self._directory / ".stub"
         content = f"#!{os.path.realpath(sys.executable)} -IS\n{Path(command_stub.__file__).read_text()}".encode()
         if not program.exists() or program.read_bytes() != content:  # A full disk must not fail every action.
-            temporary.write_bytes(content)
-            temporary.chmod(0o700)
-            temporary.replace(program)
+            replace_file(program, content, 0o700, durable=False)
         for name in COMMANDS:
             with suppress(FileExistsError):
                 (self._directory / name).symlink_to(program.name)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.linux import selinux
-from hasys.util.files import create_and_sync_file, sync_directory
+from hasys.util.files import replace_file, replacing
 
 _BEGIN, _END = "# hasys begins: renewed by hasys, write below", "# hasys ends"
 _CLIENTS_BEGIN = "# hasys clients begin: hasys keeps this block last, so your own rules take precedence"
@@ -21,10 +21,15 @@ def read_file(path: Path) -> str:
     return path.read_text("utf-8", "surrogateescape") if path.exists() else ""
 
 
+def owner_ids(user: str) -> tuple[int, int]:
+    """Return the IDs of a user and of the user's primary group."""
+    account = pwd.getpwnam(user)
+    return account.pw_uid, account.pw_gid
+
+
 def write_file(path: Path, text: str, user: str, mode: int = 0o600, *, durable: bool = True) -> None:
     """Create or atomically replace a file that belongs to ``user``. Raise ``OSError`` on failure."""
-    account = pwd.getpwnam(user)
-    _replace(path, text, (account.pw_uid, account.pw_gid), mode, durable=durable)
+    _replace(path, text, owner_ids(user), mode, durable=durable)
 
 
 def make_runtime_directory(directory: Path) -> None:
@@ -43,22 +48,8 @@ def rewrite_keeping_permissions(path: Path, text: str, user: str) -> None:
 
 
 def _replace(path: Path, text: str, owner: tuple[int, int], mode: int, *, durable: bool) -> None:
-    path = _follow_root_owned_symlink(path)
-    temp_file = path.with_name(f".{path.name}.new")
-    temp_file.unlink(missing_ok=True)
-    content = text.encode("utf-8", "surrogateescape")
-    if durable:
-        create_and_sync_file(temp_file, content, mode)
-    else:
-        temp_file.touch(0o600, exist_ok=False)  # The content may be a secret.
-        temp_file.write_bytes(content)
-    temp_file.chmod(mode)
-    if os.geteuid() == 0:
-        os.chown(temp_file, *owner)
-    selinux.label_replacement(temp_file, path)
-    temp_file.replace(path)
-    if durable:
-        sync_directory(path.parent)
+    path, content = _follow_root_owned_symlink(path), text.encode("utf-8", "surrogateescape")
+    replace_file(path, content, mode, owner=owner if os.geteuid() == 0 else None, durable=durable, policy_label=True)
 
 
 def _follow_root_owned_symlink(path: Path) -> Path:
@@ -72,15 +63,8 @@ def _follow_root_owned_symlink(path: Path) -> Path:
 
 def copy_file(source: Path, path: Path, user: str) -> None:
     """Atomically create ``path`` as a copy of the large file ``source``, owned by ``user``."""
-    temp_file = path.with_name(f".{path.name}.new")
-    with source.open("rb") as reader, temp_file.open("wb") as writer:
+    with source.open("rb") as reader, replacing(path, owner=owner_ids(user)) as writer:
         shutil.copyfileobj(reader, writer, 1 << 20)
-        writer.flush()
-        os.fsync(writer.fileno())
-    temp_file.chmod(0o600)
-    shutil.chown(temp_file, user, pwd.getpwnam(user).pw_gid)
-    temp_file.replace(path)
-    sync_directory(path.parent)
 
 
 def with_managed_blocks(text: str, lines: Sequence[str], trailing: Sequence[str] = ()) -> str:

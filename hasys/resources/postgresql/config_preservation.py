@@ -12,7 +12,7 @@ import stat
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.util.files import create_and_sync_file, sync_directory
+from hasys.util.files import replace_file, replace_symlink, sync_directory
 
 if TYPE_CHECKING:
     from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -90,20 +90,15 @@ def _copy_config_files(files: list[Path], source: Path, target: Path) -> None:
             copy.parent.unlink()
         if not copy.parent.exists():
             copy.parent.mkdir(mode=0o700)
-            _copy_owner(file.parent, copy.parent)
-        temp_path = copy.with_name(f".{copy.name}.new")
-        temp_path.unlink(missing_ok=True)
-        if file.is_symlink():
-            temp_path.symlink_to(file.readlink())
-        else:
-            create_and_sync_file(temp_path, file.read_bytes(), stat.S_IMODE(file.stat().st_mode))
-        _copy_owner(file, temp_path)
+            os.lchown(copy.parent, *_owner_of(file.parent))
         if copy.is_dir() and not copy.is_symlink():  # The primary has a directory where this node has a link.
             shutil.rmtree(copy)
-        temp_path.replace(copy)
-        sync_directory(copy.parent)
+        if file.is_symlink():
+            replace_symlink(copy, file.readlink(), owner=_owner_of(file))
+        else:
+            replace_file(copy, file.read_bytes(), stat.S_IMODE(file.stat().st_mode), owner=_owner_of(file))
 
 
-def _copy_owner(source: Path, target: Path) -> None:
-    status = source.lstat()
-    os.lchown(target, status.st_uid, status.st_gid)
+def _owner_of(path: Path) -> tuple[int, int]:
+    status = path.lstat()
+    return status.st_uid, status.st_gid

@@ -16,7 +16,6 @@ from __future__ import annotations
 import contextlib
 import logging
 import math
-import os
 import signal
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -39,6 +38,7 @@ from hasys.resources.systemd_unit.systemctl import (
     Systemctl,
     UnitStatus,
 )
+from hasys.util.files import PUBLIC_MODE, replace_file, replace_symlink
 from hasys.v1 import objects_pb2
 
 log = logging.getLogger(__name__)
@@ -283,9 +283,7 @@ class SystemdService(Service):
             if not self._needs_reload and not legacy.exists() and file.exists() and file.read_text() == text:
                 return False
             self._needs_reload = True
-            temp_file = file.with_suffix(".new")
-            temp_file.write_text(text)
-            os.replace(temp_file, file)
+            replace_file(file, text.encode(), PUBLIC_MODE, durable=False)
             legacy.unlink(missing_ok=True)
         except OSError as e:
             raise PermanentError(f"{file}: {e.strerror}") from None
@@ -552,9 +550,5 @@ def _retarget_start_link(systemctl: Systemctl, unit: str, target: Path) -> None:
 
 def _replace_symlink(link: Path, target: Path) -> None:
     """Point ``link`` at ``target`` atomically."""
-    if link.is_symlink() and link.readlink() == target:
-        return
-    temp_link = link.with_suffix(".new")
-    temp_link.unlink(missing_ok=True)
-    temp_link.symlink_to(target)
-    os.replace(temp_link, link)
+    if not link.is_symlink() or link.readlink() != target:
+        replace_symlink(link, target, durable=False)

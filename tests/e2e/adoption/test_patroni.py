@@ -242,7 +242,7 @@ def test_failed_takeover_and_failed_reversal_leave_the_servers_running() -> None
         assert "Patroni is paused" in adoption.run_adopt(cluster, "n2", "patroni", "--yes").stderr
         patroni.patronictl("resume", "--wait")
 
-        obstruction = f"{patroni.data}/../.main.hasys.new"  # The primary cannot write its marker file.
+        obstruction = f"{patroni.data}/../.main.hasys.hasys-new"  # The primary cannot write its marker file.
         patroni.machines["n1"].run("mkdir", obstruction)
         assert "was rolled back" in adoption.run_adopt(cluster, "n2", "patroni", "--yes").stderr
         patroni.machines["n1"].run("rmdir", obstruction)

@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import stat
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from hasys.util.files import read_text, replace_file, replace_files
+from hasys.linux import selinux
+from hasys.util.files import (
+    read_text,
+    replace_file,
+    replace_files,
+    replace_symlink,
+    replacing,
+)
+from tests.support.fake_selinux import FakeSelinux, label
 from tests.support.full_disk import limit_file_size
 
 
@@ -31,9 +41,65 @@ def test_replace_files_changes_nothing_when_one_file_does_not_fit(tmp_path: Path
 def test_symlink_at_temporary_path_is_not_followed(tmp_path: Path) -> None:
     victim = tmp_path / "victim"
     victim.write_text("precious")
-    (tmp_path / ".state.new").symlink_to(victim)
+    (tmp_path / ".state.hasys-new").symlink_to(victim)
     replace_file(tmp_path / "state", b"x")
     assert victim.read_text() == "precious"
+
+
+@pytest.mark.parametrize("durable", [True, False])
+def test_file_is_complete_when_it_is_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, durable: bool) -> None:
+    path, synced = tmp_path / "state", []
+    owner = (12, 34) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
+
+    def describe(target: int | Path) -> tuple[int, ...]:
+        status = os.stat(target)
+        return status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode), status.st_size
+
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append((describe(descriptor), path.exists())))
+    replace_file(path, b"new", 0o664, owner=owner, durable=durable)
+    assert describe(path) == (*owner, 0o664, 3)
+    assert synced == ([(describe(path), False), (describe(tmp_path), True)] if durable else [])
+
+
+def test_interrupted_replacement_leaves_only_old_file(tmp_path: Path) -> None:
+    replace_file(tmp_path / "state", b"old")
+    with pytest.raises(KeyboardInterrupt), replacing(tmp_path / "state"):
+        raise KeyboardInterrupt
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"old"]
+
+
+def test_writer_does_not_publish_incomplete_file_of_another(tmp_path: Path) -> None:
+    path, first = tmp_path / "state", ExitStack()
+    replace_file(path, b"old")
+    first.enter_context(replacing(path)).write(b"first")
+    with replacing(path) as second:
+        with pytest.raises(OSError, match="busy"):
+            first.close()
+        assert path.read_bytes() == b"old"
+        second.write(b"second")
+    assert path.read_bytes() == b"second"
+
+
+def test_file_with_longest_possible_name_is_replaced(tmp_path: Path) -> None:
+    replace_file(tmp_path / ("가" * 85), b"new")
+    assert (tmp_path / ("가" * 85)).read_bytes() == b"new"
+
+
+def test_replace_symlink_does_not_follow_old_link(tmp_path: Path) -> None:
+    replace_symlink(tmp_path / "link", tmp_path)
+    replace_symlink(tmp_path / "link", Path("missing"), owner=(os.geteuid(), os.getegid()))
+    assert [path.readlink() for path in tmp_path.iterdir()] == [Path("missing")]
+
+
+def test_replacement_keeps_selinux_label(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    system, path = FakeSelinux(monkeypatch, tmp_path), tmp_path / ".my.cnf"
+    system.policy[str(path)] = label("mysqld_home_t")
+    replace_file(path, b"1", policy_label=True)
+    system.policy[str(path)] = label("etc_t")
+    replace_file(path, b"2")
+    replace_files({path: (b"3", 0o600)})
+    replace_file(path, b"4", policy_label=True)
+    assert selinux.label_of(path) == label("mysqld_home_t")
 
 
 def test_read_text_ignores_byte_order_mark(tmp_path: Path) -> None:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import json
 import math
 import os
-import pwd
 import re
 import shutil
 from collections.abc import Iterable, Mapping
@@ -20,6 +19,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
+from hasys.resources.postgresql.atomic_file_io import owner_ids
 from hasys.resources.postgresql.local_instance_discovery import (
     PostgresCluster,
     read_setting_query_result,
@@ -27,7 +27,11 @@ from hasys.resources.postgresql.local_instance_discovery import (
 )
 from hasys.resources.postgresql.slots.slot import ARCHIVE_SLOT, MEMBER_PREFIX
 from hasys.resources.postgresql.slots.state_file import SlotState
-from hasys.util.files import create_and_sync_file, read_or_empty, sync_directory
+from hasys.util.files import (
+    read_or_empty,
+    replace_file,
+    sync_directory,
+)
 
 _MARKER_NAME = "hasys-copy"
 _INCOMPLETE_SUFFIX = ".tmp"
@@ -184,20 +188,15 @@ def _remove_slot(cluster: PostgresCluster, name: str) -> None:
 
 
 def _write(cluster: PostgresCluster, path: Path, content: bytes) -> None:
-    temp_file = path.with_name(f".{path.name}.new")
-    temp_file.unlink(missing_ok=True)
-    create_and_sync_file(temp_file, content)
-    _set_permissions(cluster, temp_file, 0o640)
-    temp_file.replace(path)
-    sync_directory(path.parent)
+    replace_file(path, content, 0o640 & cluster.data.stat().st_mode, owner=owner_ids(cluster.user))
 
 
 def _set_permissions(cluster: PostgresCluster, path: Path, mode: int) -> None:
-    """Give a new file to the server's user. Its group gets access only if it has access to the data directory."""
-    account, descriptor = pwd.getpwnam(cluster.user), os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    """Give a new directory to the server's user. Its group gets access only if it has access to the data directory."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         os.fchmod(descriptor, mode & cluster.data.stat().st_mode)
-        os.fchown(descriptor, account.pw_uid, account.pw_gid)
+        os.fchown(descriptor, *owner_ids(cluster.user))
         os.fsync(descriptor)
     finally:
         os.close(descriptor)

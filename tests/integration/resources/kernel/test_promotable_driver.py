@@ -325,7 +325,7 @@ async def test_new_agent_needs_no_free_disk_space_for_commands_that_are_installe
     async with start_cluster(tmp_path) as cluster:
         server = cluster.nodes[0].server
         server._install_commands()
-        await anyio.Path(tmp_path / "n1/commands/.stub.new").symlink_to("/dev/full")
+        await anyio.Path(tmp_path / "n1/commands/..stub.hasys-new").mkdir()  # Every write of the stub now fails.
         await server.ensure_listening()
 
 
