@@ -27,6 +27,8 @@ _OPERATION_LEVELS = {
 
 NODE_REPLIES = 29
 """A node can return the reply of a call apart from the output of the command."""
+UNFINISHED_COMMANDS = 29
+"""The cluster's status records the multi-step commands that have not finished."""
 ROLE_COMMANDS = 28
 """A Command can have ``standby`` and ``fault``, and a monitor can have ``tracking``."""
 POSTGRESQL_COPIES = 28

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import NoReturn
+from typing import NoReturn, TypeVar
 
 from hasys.model.errors import HasysError
+
+_Result = TypeVar("_Result")
 
 
 class UnexpectedExit(HasysError):
@@ -21,6 +23,21 @@ def is_task_cancelling() -> bool:
     """Return whether the current task is being cancelled, as opposed to a call or connection that it awaits."""
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0
+
+
+async def finish_despite_cancellation(cleanup: Awaitable[_Result]) -> _Result:
+    """Await the last, bounded step of a command, such as a rollback, and ignore cancellations of the caller meanwhile.
+
+    A second Ctrl-C still ends it, because that cancels every task.
+    """
+    task = asyncio.ensure_future(cleanup)
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            if caller := asyncio.current_task():
+                caller.uncancel()
+    return task.result()
 
 
 async def run_until_cancelled(name: str, component: Callable[[], Awaitable[object]]) -> NoReturn:

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
+from contextlib import suppress
 from typing import Any, TypeVar
 
 _Result = TypeVar("_Result")
 _GRPC_POLLER = "PollerCompletionQueue"
+_MAIN_TASK, _INTERRUPTED_TASK = "hasys-main", "hasys-main-interrupted"
+
+
+class _Interrupted(BaseException):
+    """Carries an interruption out of the event loop, which would stop abruptly on a ``KeyboardInterrupt``."""
 
 
 def run(coroutine: Coroutine[Any, Any, _Result]) -> _Result:
@@ -15,9 +21,35 @@ def run(coroutine: Coroutine[Any, Any, _Result]) -> _Result:
 
     async def main() -> _Result:
         asyncio.get_running_loop().set_exception_handler(_on_loop_exception)
-        return await coroutine
+        task = asyncio.current_task()
+        assert task is not None
+        task.set_name(_MAIN_TASK)
+        try:
+            return await coroutine
+        except asyncio.CancelledError:
+            if task.get_name() == _INTERRUPTED_TASK:
+                raise _Interrupted from None
+            raise
 
-    return asyncio.run(main())
+    try:
+        return asyncio.run(main())
+    except _Interrupted:
+        raise KeyboardInterrupt from None
+
+
+def interrupt() -> None:
+    """Act like the first Ctrl-C: cancel the coroutine of :func:`run`, or else raise ``KeyboardInterrupt``.
+
+    This is for signal handlers. They cannot send SIGINT instead, because background jobs ignore it.
+    """
+    with suppress(RuntimeError):  # No event loop is running.
+        for task in asyncio.all_tasks():
+            if task.get_name() == _MAIN_TASK:
+                if not task.cancelling():
+                    task.set_name(_INTERRUPTED_TASK)
+                    task.get_loop().call_soon_threadsafe(task.cancel)
+                return
+    raise KeyboardInterrupt
 
 
 def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -2009,6 +2009,49 @@ class ListOperationsResponse(_message.Message):
 Global___ListOperationsResponse: _TypeAlias = ListOperationsResponse  # noqa: Y015
 
 @_typing.final
+class TrackCommandRequest(_message.Message):
+    """Carries the record of a command, which repeats this request as its heartbeat."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COMMAND_FIELD_NUMBER: _builtins.int
+    FINISHED_FIELD_NUMBER: _builtins.int
+    finished: _builtins.bool
+    """Remove the record."""
+    @_builtins.property
+    def command(self) -> _objects_pb2.UnfinishedCommand: ...
+    def __init__(
+        self,
+        *,
+        command: _objects_pb2.UnfinishedCommand | None = ...,
+        finished: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "finished", b"finished"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TrackCommandRequest: _TypeAlias = TrackCommandRequest  # noqa: Y015
+
+@_typing.final
+class TrackCommandResponse(_message.Message):
+    """Confirms that the record is stored or removed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TrackCommandResponse: _TypeAlias = TrackCommandResponse  # noqa: Y015
+
+@_typing.final
 class StatusRequest(_message.Message):
     """Selects the groups to report and the form of the response."""
 
@@ -2151,6 +2194,7 @@ class ClusterView(_message.Message):
     DETECTION_TIME_FIELD_NUMBER: _builtins.int
     ARBITER_FIELD_NUMBER: _builtins.int
     POLICY_CHANGE_FIELD_NUMBER: _builtins.int
+    UNFINISHED_COMMANDS_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     leader: _builtins.str
@@ -2202,6 +2246,8 @@ class ClusterView(_message.Message):
         time after which the takeover begins.
         """
 
+    @_builtins.property
+    def unfinished_commands(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.UnfinishedCommand]: ...
     def __init__(
         self,
         *,
@@ -2226,11 +2272,12 @@ class ClusterView(_message.Message):
         detection_time: _duration_pb2.Duration | None = ...,
         arbiter: _builtins.str = ...,
         policy_change: _builtins.str = ...,
+        unfinished_commands: _abc.Iterable[_objects_pb2.UnfinishedCommand] | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "silent", b"silent", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["arbiter", b"arbiter", "behind", b"behind", "codes", b"codes", "commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "policy_change", b"policy_change", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["arbiter", b"arbiter", "behind", b"behind", "codes", b"codes", "commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "policy_change", b"policy_change", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "unfinished_commands", b"unfinished_commands", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

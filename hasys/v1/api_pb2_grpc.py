@@ -731,6 +731,11 @@ class OperationsStub:
                 request_serializer=hasys_dot_v1_dot_api__pb2.ListOperationsRequest.SerializeToString,
                 response_deserializer=hasys_dot_v1_dot_api__pb2.ListOperationsResponse.FromString,
                 _registered_method=True)
+        self.TrackCommand = channel.unary_unary(
+                '/hasys.v1.Operations/TrackCommand',
+                request_serializer=hasys_dot_v1_dot_api__pb2.TrackCommandRequest.SerializeToString,
+                response_deserializer=hasys_dot_v1_dot_api__pb2.TrackCommandResponse.FromString,
+                _registered_method=True)
 
 
 class OperationsServicer:
@@ -758,6 +763,13 @@ class OperationsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TrackCommand(self, request, context):
+        """Stores, renews or removes the record of a command that has several steps.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_OperationsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -775,6 +787,11 @@ def add_OperationsServicer_to_server(servicer, server):
                     servicer.List,
                     request_deserializer=hasys_dot_v1_dot_api__pb2.ListOperationsRequest.FromString,
                     response_serializer=hasys_dot_v1_dot_api__pb2.ListOperationsResponse.SerializeToString,
+            ),
+            'TrackCommand': grpc.unary_unary_rpc_method_handler(
+                    servicer.TrackCommand,
+                    request_deserializer=hasys_dot_v1_dot_api__pb2.TrackCommandRequest.FromString,
+                    response_serializer=hasys_dot_v1_dot_api__pb2.TrackCommandResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -859,6 +876,33 @@ class Operations:
             '/hasys.v1.Operations/List',
             hasys_dot_v1_dot_api__pb2.ListOperationsRequest.SerializeToString,
             hasys_dot_v1_dot_api__pb2.ListOperationsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TrackCommand(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/hasys.v1.Operations/TrackCommand',
+            hasys_dot_v1_dot_api__pb2.TrackCommandRequest.SerializeToString,
+            hasys_dot_v1_dot_api__pb2.TrackCommandResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -246,6 +246,8 @@ class OperationsStub:
     """Returns one operation."""
     List: _grpc.UnaryUnaryMultiCallable[_api_pb2.ListOperationsRequest, _api_pb2.ListOperationsResponse]
     """Returns operations, optionally those of one group."""
+    TrackCommand: _grpc.UnaryUnaryMultiCallable[_api_pb2.TrackCommandRequest, _api_pb2.TrackCommandResponse]
+    """Stores, renews or removes the record of a command that has several steps."""
 
 @_typing.type_check_only
 class OperationsAsyncStub(OperationsStub):
@@ -258,6 +260,8 @@ class OperationsAsyncStub(OperationsStub):
     """Returns one operation."""
     List: _aio.UnaryUnaryMultiCallable[_api_pb2.ListOperationsRequest, _api_pb2.ListOperationsResponse]  # type: ignore[assignment]
     """Returns operations, optionally those of one group."""
+    TrackCommand: _aio.UnaryUnaryMultiCallable[_api_pb2.TrackCommandRequest, _api_pb2.TrackCommandResponse]  # type: ignore[assignment]
+    """Stores, renews or removes the record of a command that has several steps."""
 
 class OperationsServicer(metaclass=_abc_1.ABCMeta):
     """Creates and reads operations such as switchovers and drains."""
@@ -285,6 +289,14 @@ class OperationsServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_api_pb2.ListOperationsResponse, _abc.Awaitable[_api_pb2.ListOperationsResponse]]:
         """Returns operations, optionally those of one group."""
+
+    @_abc_1.abstractmethod
+    def TrackCommand(
+        self,
+        request: _api_pb2.TrackCommandRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_api_pb2.TrackCommandResponse, _abc.Awaitable[_api_pb2.TrackCommandResponse]]:
+        """Stores, renews or removes the record of a command that has several steps."""
 
 def add_OperationsServicer_to_server(servicer: OperationsServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

@@ -6258,6 +6258,7 @@ class ClusterStatus(_message.Message):
     REMOVED_SERVERS_FIELD_NUMBER: _builtins.int
     REPLACED_SERVERS_FIELD_NUMBER: _builtins.int
     POLICY_FIELD_NUMBER: _builtins.int
+    UNFINISHED_COMMANDS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     timing_version: _builtins.int
     level: _builtins.int
@@ -6292,6 +6293,8 @@ class ClusterStatus(_message.Message):
     def policy(self) -> Global___PolicyRecord:
         """The two-node policy, once it has been changed or a third voter has come or gone. If absent, node.yaml applies."""
 
+    @_builtins.property
+    def unfinished_commands(self) -> _containers.RepeatedCompositeFieldContainer[Global___UnfinishedCommand]: ...
     def __init__(
         self,
         *,
@@ -6306,14 +6309,94 @@ class ClusterStatus(_message.Message):
         removed_servers: _abc.Iterable[_builtins.str] | None = ...,
         replaced_servers: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         policy: Global___PolicyRecord | None = ...,
+        unfinished_commands: _abc.Iterable[Global___UnfinishedCommand] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["policy", b"policy", "ttl_max", b"ttl_max"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "cluster_id", b"cluster_id", "heir", b"heir", "history", b"history", "home", b"home", "level", b"level", "policy", b"policy", "removed_servers", b"removed_servers", "replaced_servers", b"replaced_servers", "timing_version", b"timing_version", "ttl_max", b"ttl_max"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "cluster_id", b"cluster_id", "heir", b"heir", "history", b"history", "home", b"home", "level", b"level", "policy", b"policy", "removed_servers", b"removed_servers", "replaced_servers", b"replaced_servers", "timing_version", b"timing_version", "ttl_max", b"ttl_max", "unfinished_commands", b"unfinished_commands"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterStatus: _TypeAlias = ClusterStatus  # noqa: Y015
+
+@_typing.final
+class UnfinishedCommand(_message.Message):
+    """A command of several steps that has begun and not finished. The service may be down until its remedy is run."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Expiry:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _ExpiryEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[UnfinishedCommand._Expiry.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        Never: UnfinishedCommand._Expiry.ValueType  # 0
+        GroupStarted: UnfinishedCommand._Expiry.ValueType  # 1
+        """The group exists, and is neither stopped nor being deleted."""
+        GroupRunning: UnfinishedCommand._Expiry.ValueType  # 2
+        """In addition, it is Running or Degraded."""
+
+    class Expiry(_Expiry, metaclass=_ExpiryEnumTypeWrapper): ...
+    Never: UnfinishedCommand.Expiry.ValueType  # 0
+    GroupStarted: UnfinishedCommand.Expiry.ValueType  # 1
+    """The group exists, and is neither stopped nor being deleted."""
+    GroupRunning: UnfinishedCommand.Expiry.ValueType  # 2
+    """In addition, it is Running or Degraded."""
+
+    NAME_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    GROUP_FIELD_NUMBER: _builtins.int
+    COMMAND_FIELD_NUMBER: _builtins.int
+    REMEDY_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
+    SINCE_FIELD_NUMBER: _builtins.int
+    INTERRUPTED_FIELD_NUMBER: _builtins.int
+    EXPIRY_FIELD_NUMBER: _builtins.int
+    UNDO_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """Begins with "unfinished-". Only one running command can have each name."""
+    id: _builtins.str
+    """Identifies one run of the command."""
+    group: _builtins.str
+    """The group, which need not exist. Empty if the command concerns several."""
+    command: _builtins.str
+    """For example "hasys module install"."""
+    remedy: _builtins.str
+    """The command line that completes or undoes it."""
+    host: _builtins.str
+    """The host name of the machine on which it was started."""
+    interrupted: _builtins.bool
+    """The command has failed, or has sent no heartbeat for 10 s."""
+    expiry: Global___UnfinishedCommand.Expiry.ValueType
+    """When the leader removes the record after an interruption."""
+    undo: _builtins.str
+    """Data for the remedy, in an internal format. The Status service omits it."""
+    @_builtins.property
+    def since(self) -> _timestamp_pb2.Timestamp:
+        """The server sets this."""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        id: _builtins.str = ...,
+        group: _builtins.str = ...,
+        command: _builtins.str = ...,
+        remedy: _builtins.str = ...,
+        host: _builtins.str = ...,
+        since: _timestamp_pb2.Timestamp | None = ...,
+        interrupted: _builtins.bool = ...,
+        expiry: Global___UnfinishedCommand.Expiry.ValueType = ...,
+        undo: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "expiry", b"expiry", "group", b"group", "host", b"host", "id", b"id", "interrupted", b"interrupted", "name", b"name", "remedy", b"remedy", "since", b"since", "undo", b"undo"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UnfinishedCommand: _TypeAlias = UnfinishedCommand  # noqa: Y015
 
 @_typing.final
 class PolicyRecord(_message.Message):

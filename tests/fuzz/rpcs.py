@@ -13,6 +13,7 @@ from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema import max_supported_cluster_level
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
+from hasys.api.server.command_tracker import CommandTracker
 from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
@@ -95,9 +96,10 @@ def _methods(machine: ClusterStateMachine, config: NodeConfig) -> list[RpcMethod
     resources = ResourcesService(
         machine, WatchHub(machine), NodeWatches(machine), writer, StreamLimiter(), StoreMetrics(lambda: 1.0)
     )
+    operations = OperationsService(machine, writer, CommandTracker(machine, writer, lambda: True))
     members = MaintenanceService(config, machine, engine, MemberRegistry(config, machine, engine), writer)
     methods = [
-        *service_methods(resources, "Resources"), *service_methods(OperationsService(machine, writer), "Operations"),
+        *service_methods(resources, "Resources"), *service_methods(operations, "Operations"),
         *service_methods(members, "Maintenance"),
     ]  # fmt: skip
     authorizer = Authorizer(machine, writer, lambda: False)

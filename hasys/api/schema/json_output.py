@@ -77,6 +77,13 @@ def _cluster_json(cluster: api.ClusterView) -> dict[str, Any]:
             "misses": cluster.detection.misses,
             "time": format_duration(cluster.detection_time) if cluster.HasField("detection_time") else "",
         },
+        "unfinishedCommands": [
+            {
+                **pick_fields(item, "name", "group", "command", "remedy", "host", "interrupted"),
+                "since": format_time(item.since),
+            }
+            for item in cluster.unfinished_commands
+        ],
         "time": format_time(cluster.time),
     }
 

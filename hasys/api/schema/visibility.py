@@ -69,7 +69,7 @@ class Visibility:
                 return self.sees_all_groups or self.is_own_access(message)
             case "GroupView" | "GroupForecast":
                 return self.can_view(message.name)
-            case "MonitorFigure" | "ConnectionFigures" | "DrillStep":
+            case "MonitorFigure" | "ConnectionFigures" | "DrillStep" | "UnfinishedCommand":
                 return self.can_view(message.group)
         return True
 

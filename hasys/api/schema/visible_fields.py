@@ -74,7 +74,10 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
                      "agent_grace"),
     "Detection": Fields("interval misses"),
     "ClusterStatus": Fields("cluster_id ttl_max timing_version level home history heir behind removed_servers "
-                            "replaced_servers policy"),
+                            "replaced_servers policy unfinished_commands"),
+    "UnfinishedCommand": Fields(
+        "name id group command remedy host since interrupted expiry", administrators="undo"
+    ),
     "PolicyRecord": Fields("mode step previous target origin member confirmed", shared_text="obstacles"),
     "PolicyMode": Fields("policy stage", all_groups="settings", administrators="sealed_files"),
     # The parts of a group that cover several groups
@@ -90,7 +93,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
                              by_group="gone_groups"),
     "ClusterView": Fields(
         "name leader term quorum voters profile failover_bound time policy commits role silent home rival heir behind "
-        "member detection detection_time arbiter",
+        "member detection detection_time arbiter unfinished_commands",
         shared_text="policy_change",
     ),
     "CommitView": Fields("count median p90 p99 longest"),

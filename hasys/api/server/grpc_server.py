@@ -33,6 +33,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.server.adoptions_service import AdoptionsService
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
+from hasys.api.server.command_tracker import CommandTracker
 from hasys.api.server.differences_service import DifferencesService
 from hasys.api.server.forwarding import Forwarder, no_leader_message
 from hasys.api.server.health_service import HealthService
@@ -133,10 +134,11 @@ class ApiServer:
             initial_timing=config.initial_cluster_timing(),
             get_view=get_view,
         )
+        self._commands = CommandTracker(machine, writer, self.is_leader)
         services = {
             "Resources": resources,
             "Adoptions": AdoptionsService(machine, writer, resources),
-            "Operations": OperationsService(machine, writer),
+            "Operations": OperationsService(machine, writer, self._commands),
             "Status": self._status,
             "Differences": DifferencesService(machine, writer, config.lease_secret),
         }
@@ -196,8 +198,8 @@ class ApiServer:
         Raise ``Refused`` if the port is in use.
         """
         servers: dict[str, grpc.aio.Server] = {}
-        health_task = asyncio.get_running_loop().create_task(self._health.run())
-        pruning_task = asyncio.get_running_loop().create_task(self._tasks.prune_periodically())
+        background = (self._health.run(), self._tasks.prune_periodically(), self._commands.run())
+        tasks = [asyncio.create_task(coroutine) for coroutine in background]
         try:
             if self._private_target:
                 servers[self._private_target] = await self._listen(self._private_target)
@@ -213,8 +215,8 @@ class ApiServer:
                     await asyncio.Event().wait()
                 await asyncio.sleep(BIND_RETRY_SECONDS)
         finally:
-            health_task.cancel()
-            pruning_task.cancel()
+            for task in tasks:
+                task.cancel()
             self._end_watches(msg("api.shutting_down", "the server is shutting down"))
             await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
             await self._forwarder.close()

@@ -10,6 +10,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.operation_validation import check_operation
 from hasys.api.schema.protobuf_time_conversion import format_time, now
 from hasys.api.server.call_context import CallContext, CommandWriter
+from hasys.api.server.command_tracker import CommandTracker
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, NotFound
@@ -32,9 +33,10 @@ MAX_LISTED = 1_000
 class OperationsService:
     """The handlers of the Operations service. They run only on the leader."""
 
-    def __init__(self, machine: ClusterStateMachine, writer: CommandWriter) -> None:
+    def __init__(self, machine: ClusterStateMachine, writer: CommandWriter, commands: CommandTracker) -> None:
         self._machine = machine
         self._writer = writer
+        self._commands = commands
 
     async def create(self, request: api_pb2.CreateOperationRequest, call: CallContext) -> pb.Operation:
         """Store the operation as Pending for the controllers to execute. A repeated request ID returns the original."""
@@ -99,6 +101,12 @@ class OperationsService:
         operations.sort(key=lambda operation: int(operation.metadata.uid.partition("-")[0], 16), reverse=True)
         limit = min(request.limit or MAX_LISTED, MAX_LISTED)
         return api_pb2.ListOperationsResponse(operations=operations[:limit])
+
+    async def track_command(
+        self, request: api_pb2.TrackCommandRequest, call: CallContext
+    ) -> api_pb2.TrackCommandResponse:
+        await self._commands.track(request, call)
+        return api_pb2.TrackCommandResponse()
 
     def _check_cancel_target(self, ref: Ref, spec: pb.OperationSpec) -> None:
         """Raise ``Invalid`` unless the operation to cancel belongs to the group for which the caller was authorized."""

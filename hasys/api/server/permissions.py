@@ -135,6 +135,7 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ),
     ("Operations/Create", "Run"): _admin_rule(msg("permission.run_commands", "run commands")),
     ("Operations/Create", "RestartProcess"): _admin_rule(msg("permission.restart_processes", "restart processes")),
+    ("Operations/TrackCommand", ""): _admin_rule(msg("permission.run_commands", "run commands")),
     ("Operations/Get", ""): _READ,
     ("Operations/List", ""): _READ,
     ("Status/Get", ""): _READ,

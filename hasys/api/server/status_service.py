@@ -7,10 +7,11 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 
+from hasys.api.schema.unfinished_commands import describe_record
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.status_deltas import StatusDiffer, StatusSnapshot, requested_groups, select_groups
 from hasys.api.server.stream_limits import StreamLimiter
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.farm_names import is_instance
 from hasys.store.state_machine import ClusterStateMachine
@@ -131,7 +132,10 @@ class StatusService:
 
     def _check_group_exists(self, request: api_pb2.StatusRequest) -> None:
         if request.group and self._machine.group(request.group) is None:
-            raise NotFound(msg("api.group_not_found", "group {group!r} does not exist", group=request.group[:80]))
+            missing = msg("api.group_not_found", "group {group!r} does not exist", group=request.group[:80])
+            records = cluster.status.unfinished_commands if (cluster := self._machine.cluster()) else ()
+            notices = (describe_record(item, has_quorum=True) for item in records if item.group == request.group)
+            raise NotFound(join_texts("; ", [missing, *notices]))
 
     async def _cached_or_fresh_sample(self) -> StatusSample:
         """Return the last sample if it is recent and nothing has changed, or else a new one.

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import difflib
 import os
+import shlex
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 
 import click
@@ -15,6 +17,7 @@ from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
 from hasys.api.schema.offline_validation import check_offline
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import NoClusterConfigured, context_option
+from hasys.cli.interrupts import multi_step
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option
@@ -29,6 +32,7 @@ from hasys.workflows.manifests.conditional_apply import apply_if_unchanged
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
 from hasys.workflows.manifests.program_check import find_missing_programs
 from hasys.workflows.manifests.warnings import check_node_fencing, find_warnings
+from hasys.workflows.tracking import find_interrupted, track_command
 from hasys.workflows.wait import wait_until_running
 
 
@@ -61,6 +65,7 @@ from hasys.workflows.wait import wait_until_running
 @timeout_option("60s", "with --wait, and for another group to release an address or disk")
 @output_option("text", "json")
 @context_option
+@multi_step(on_hangup="finish")
 def apply(
     files: Sequence[str], names: Sequence[str], dry_run: bool, offline: bool, prune: bool, base: str | None,
     check_programs: bool, wait: bool, timeout: float, output: str,
@@ -93,6 +98,7 @@ def apply(
         timeout=timeout,
         base=original,
         requires_agents=check_programs,
+        files=[name if name == "-" else os.path.abspath(name) for name in (*names, *files)],
     )
     if check_programs and (
         missing := run_with_client(lambda cluster: find_missing_programs(cluster, manifests.objects, original or ()))
@@ -179,6 +185,7 @@ class ApplyRequest:
     """The objects that must still be stored unchanged, or None to apply unconditionally."""
     requires_agents: bool = False
     """Whether an OCF agent that is missing on only some nodes is an error."""
+    files: Sequence[str] = ()
 
     async def run_with_text_output(self, cluster: ClusterClient) -> None:
         """Apply the manifests and print the result for each object as soon as it is known.
@@ -189,10 +196,11 @@ class ApplyRequest:
         agent_warnings = await check_ocf_resources(cluster, self.manifests, requires_agents=self.requires_agents)
         agent_warnings += await check_node_fencing(cluster, self.manifests.objects)
         before = await fetch_stored_objects(cluster, desired) if self.dry_run else {}
-        async for ref, action in self._apply(cluster, dry_run=self.dry_run):
-            click.echo(f"{ref} {action}{' (dry run)' if self.dry_run else ''}")
-            if self.dry_run:
-                _print_diff(action, before.get(ref), desired.get(ref))
+        async with self._tracked(cluster):
+            async for ref, action in self._apply(cluster, dry_run=self.dry_run):
+                click.echo(f"{ref} {action}{' (dry run)' if self.dry_run else ''}")
+                if self.dry_run:
+                    _print_diff(action, before.get(ref), desired.get(ref))
         for line in (*find_warnings(self.manifests.objects), *agent_warnings):
             warn(line)
         if self.wait and not self.dry_run:
@@ -206,7 +214,8 @@ class ApplyRequest:
         agent_warnings = await check_ocf_resources(cluster, self.manifests, requires_agents=self.requires_agents)
         agent_warnings += await check_node_fencing(cluster, self.manifests.objects)
         if not self.dry_run:
-            actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
+            async with self._tracked(cluster):
+                actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
         changes = [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
         warnings = [*find_warnings(self.manifests.objects), *agent_warnings]
         if self.wait and not self.dry_run:  # Scripts reapply even while an operator has stopped a group.
@@ -229,6 +238,21 @@ class ApplyRequest:
         actions = {ref: action async for ref, action in self._apply(cluster, dry_run=True)}
         before, desired = await fetch_stored_objects(cluster, actions), self._desired_objects()
         return [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
+
+    @asynccontextmanager
+    async def _tracked(self, cluster: ClusterClient) -> AsyncIterator[None]:
+        """Track the command if it may move an address or a disk, which no group has between its two requests."""
+        groups = sorted(_group_names(self._desired_objects()) - {""})
+        if self.dry_run or not self.prune or len(groups) < 2:
+            yield
+            return
+        subject, remedy = f"apply.{groups[0]}", shlex.join(["hasys", "apply", "--prune", *self.files])
+        changes = [change async for change in self._apply(cluster, dry_run=True) if change[1] != "unchanged"]
+        pruned = {ref for ref, action in changes if action == "pruned"}
+        may_move = any(ref.group not in ("", old.group) for ref, _ in changes if ref not in pruned for old in pruned)
+        is_tracked = may_move or await find_interrupted(cluster, subject) is not None
+        async with track_command(cluster, subject, "hasys apply", remedy) if is_tracked else nullcontext():
+            yield
 
     def _desired_objects(self) -> dict[Ref, pb.Object]:
         return {ref_of(obj): obj for obj in self.manifests.objects}

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.node.config_discovery import load_local_config
@@ -16,6 +17,7 @@ from hasys.node.membership.leave import check_quarantine_empty, leave_cluster
 @click.option("--config", "path", type=click.Path(path_type=Path), metavar="FILE",
               help="The member's node.yaml. Default: this machine's, in /etc/hasys.")  # fmt: skip
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@multi_step(on_hangup="finish")
 def leave(path: Path | None, yes: bool) -> None:
     """Remove this machine from its cluster.
 

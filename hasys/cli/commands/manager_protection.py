@@ -15,6 +15,7 @@ from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.protect import proposal
 from hasys.cli.commands.protect.protect import apply_or_roll_back, report_redundancy
 from hasys.cli.commands.protect.unprotect import unprotect as unprotect_command
+from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
@@ -44,6 +45,7 @@ _HOSTNAME = re.compile(r"(?=.{1,253}$)([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)*[a-
 @click.option("--yes", is_flag=True, help="Apply without asking for confirmation.")
 @timeout_option("10m", "until the service is running")
 @context_option
+@multi_step(on_hangup="interrupt")
 def protect(
     address: str, hostname: str, group: str, nodes: Sequence[str], dry_run: bool, yes: bool, timeout: float
 ) -> None:

@@ -14,6 +14,7 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCE_KINDS
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, format_elapsed, nanoseconds
+from hasys.api.schema.unfinished_commands import NAME_PREFIX
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import CommandFunction, context_option
 from hasys.cli.difference_warnings import confirm_planned_move, differences_yes_option
@@ -27,6 +28,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, NoMajority, Refused, Unavailable, Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows import tracking
 from hasys.workflows.operations import (
     describe_operation,
     run_operation,
@@ -120,8 +122,15 @@ def switchover(group: str, target: str, node: str, at: datetime | None, yes: boo
 def cancel(operation: str, reason: str, timeout: float) -> None:
     """Cancel a scheduled OPERATION, or the rest of a rolling restart.
 
-    'hasys status' and 'hasys restart' print the name of the operation.
+    'hasys status' and 'hasys restart' print the name of the operation. With the name of an interrupted command, this
+    discards its record without undoing anything. Use that after you have repaired the service yourself.
     """
+    subject = operation.removeprefix(NAME_PREFIX)
+    if subject != operation and run_with_client(lambda cluster: tracking.find_interrupted(cluster, subject)):
+        if not _is_dry_run():
+            run_with_client(lambda cluster: tracking.dismiss(cluster, subject))
+            print_message(msg("unfinished_command.dismissed", "removed the notice {name}", name=operation))
+        return
 
     async def fetch_group_name(cluster: ClusterClient) -> str:
         return (await cluster.get("Operation", operation)).operation.spec.group

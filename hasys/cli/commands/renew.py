@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import msg
@@ -31,6 +32,7 @@ from hasys.node.shared_witness.registry import Registry
 @click.option("--needed", is_flag=True, help="Restart only processes that started before this version was installed.")
 @click.option("--dry-run", is_flag=True, help="Show which processes would be restarted, without changing anything.")
 @output_option("text", "json")
+@multi_step(on_hangup="finish")
 def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry_run: bool, output: str) -> None:
     """Restart hasys's own processes on this machine with the installed version (root).
 

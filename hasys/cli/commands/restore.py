@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
@@ -35,6 +36,7 @@ if TYPE_CHECKING:  # The store is slow to import.
 @click.option("--node", default="", metavar="NAME", help="The member to restore, if this machine has several.")
 @click.option("--config", "path", type=click.Path(path_type=Path), metavar="NODE.YAML",
               help="The member. With FILE, only fill its empty data directory and start nothing.")  # fmt: skip
+@multi_step(on_hangup="finish")
 def restore(
     files: Sequence[Path],
     rejoin: bool,

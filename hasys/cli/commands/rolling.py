@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 
 import click
@@ -12,16 +13,20 @@ import click
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option, require_context_path
+from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import NODE
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import concat, msg
-from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
+from hasys.model.errors import HasysError, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.node.installation import rolling_resume_unit
 from hasys.node.membership.machine_verification import filter_local_addresses
 from hasys.util.rolling_plan import PlanFile, RollingPlan, RunInProgress
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.rolling import plan as plans
 from hasys.workflows.rolling.runner import RollingCallbacks, RollingRunner
+from hasys.workflows.tracking import dismiss, track_command
+
+_SUBJECT = "cluster.rolling"
 
 
 @click.command(context_settings={"allow_interspersed_args": False})
@@ -46,6 +51,7 @@ from hasys.workflows.rolling.runner import RollingCallbacks, RollingRunner
     help="How long to wait for each drain, command, reboot and resync. A command is never killed.",
 )
 @context_option
+@multi_step(on_hangup="interrupt")
 def rolling(
     command: tuple[str, ...],
     reboot: bool | None,
@@ -153,7 +159,14 @@ def _execute(file: PlanFile, plan: RollingPlan, timeout: float) -> None:
 
     async def run(cluster: ClusterClient) -> None:
         runner = RollingRunner(cluster, plan, timeout, RollingCallbacks(file.save, echo, _print_output, before_reboot))
-        await runner.run()
+        file.save(plan)  # The remedy needs it.
+        async with AsyncExitStack() as stack:
+            with suppress(Unavailable, Unknown):  # After a reboot, the runner must first wait for the cluster.
+                await stack.enter_async_context(
+                    track_command(cluster, _SUBJECT, "hasys rolling", "hasys rolling --continue")
+                )
+            await runner.run()
+        await dismiss(cluster, _SUBJECT)
         _warn_about_differences(plan, await cluster.status())
 
     rolling_resume_unit.remove()
@@ -174,6 +187,8 @@ def _abort(file: PlanFile) -> None:
     plan = file.load_unfinished()
     rolling_resume_unit.remove()
     file.path.unlink()
+    with suppress(HasysError):  # The plan can be given up without the cluster.
+        run_with_client(lambda cluster: dismiss(cluster, _SUBJECT))
     echo(msg("cli_rolling.aborted", "the run is forgotten"))
     if plan.node:
         echo(msg("cli_rolling.maybe_drained", "if {node} is drained, run 'hasys undrain {node}'", node=plan.node))

@@ -12,11 +12,13 @@ from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, require_context_path
 from hasys.cli.commands.site_checklist import checklist
 from hasys.cli.commands.site_move import move
+from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg
 from hasys.model.timing import format_seconds
 from hasys.node.recovery.site_takeover import execute_takeover, load_recovering_member, plan_takeover
+from hasys.util import grpc_event_loop
 from hasys.workflows.sites.recovery import (
     check_takeover_allowed,
     find_yielding_site,
@@ -59,6 +61,7 @@ def site() -> None:
 @_YES_OPTION
 @timeout_option("1m", "for this site to take over")
 @context_option
+@multi_step(on_hangup="finish")
 def recover(path: Path | None, others_are_off: bool, dry_run: bool, yes: bool, timeout: float) -> None:
     """Make this site take over after the primary site is lost.
 
@@ -133,6 +136,7 @@ def confirm(yes: bool) -> None:
 @_YES_OPTION
 @timeout_option("5m", "for the site's groups to stop")
 @context_option
+@multi_step(on_hangup="finish")
 def yield_(site: str, yes: bool, timeout: float) -> None:
     """Make SITE step down when two sites are serving after a takeover.
 
@@ -181,7 +185,7 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
             abort=True,
             err=True,
         )
-    successor = asyncio.run(
+    successor = grpc_event_loop.run(
         run_with_client_for_servers(context_path, servers, lambda cluster: stop_groups_and_step_down(cluster, timeout))
     ).to
     echo(
@@ -193,7 +197,7 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
         )
     )
     if surviving_servers:
-        asyncio.run(
+        grpc_event_loop.run(
             run_with_client_for_servers(
                 context_path, surviving_servers, lambda cluster: advance_generation(cluster, timeout, echo)
             )

@@ -10,6 +10,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import DurationParam, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.difference_warnings import format_warning
+from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import concat, msg
 from hasys.model.timing import format_seconds
@@ -36,6 +37,7 @@ from hasys.workflows.sites.switchover import (
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @timeout_option("5m", "until everything is running at SITE")
 @context_option
+@multi_step(on_hangup="finish")
 def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
     """Move the whole cluster to SITE without losing data.
 

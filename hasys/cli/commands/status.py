@@ -13,12 +13,13 @@ from rich.live import Live
 from rich.text import Text
 
 from hasys.api.schema.json_output import status_json
+from hasys.api.schema.unfinished_commands import describe_record
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, group_option, name_from_argument_or_option
 from hasys.cli.output.cluster_status_tables import render_status
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_renderables, stdout_console
-from hasys.cli.output_translation import translate, warn
+from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound
 from hasys.v1 import api_pb2 as api
@@ -77,6 +78,13 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
             )
     else:
         print_renderables([render_status(current, time_formatter=make_time_formatter())])
+        for text in _describe_unfinished_commands(current, group):
+            echo("\n" + text)  # A remedy that was wrapped like the tables could not be pasted.
+
+
+def _describe_unfinished_commands(status: api.StatusResponse, group: str) -> list[str]:
+    records = (record for record in status.cluster.unfinished_commands if not group or record.group in (group, ""))
+    return [describe_record(record, has_quorum=status.cluster.quorum) for record in records]
 
 
 async def _print_status_changes(cluster: ClusterClient, group: str, output: str, *, repeat: bool) -> None:
@@ -148,11 +156,11 @@ async def _run_live_view(cluster: ClusterClient, group: str) -> None:
 
         async def follow() -> None:
             async for update in cluster.watch_status(group):
-                view.show(
-                    render_status(
-                        _require_group(update, group), await _latest_events(cluster, group), make_time_formatter()
-                    )
+                page = render_status(
+                    _require_group(update, group), await _latest_events(cluster, group), make_time_formatter()
                 )
+                notices = (Text(translate(text), style="bold") for text in _describe_unfinished_commands(update, group))
+                view.show(Stack(*notices, page))
 
         follow_task = asyncio.ensure_future(follow())
         while not (await asyncio.wait((follow_task,), timeout=1.0))[0]:

@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from hasys.cli.commands.install import install
+from hasys.cli.interrupts import multi_step
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.node.config_discovery import load_local_config
@@ -21,6 +22,7 @@ from hasys.node.membership.leave import was_removed
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option("--unit-dir", type=click.Path(path_type=Path), default=UNIT_DIR, hidden=True)
 @click.pass_context
+@multi_step(on_hangup="finish")
 def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) -> None:
     """Stop this machine's node and remove its systemd units (root).
 

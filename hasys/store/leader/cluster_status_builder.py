@@ -17,6 +17,7 @@ from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.node_fencing import explain_missing_fencing
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
+from hasys.api.schema.unfinished_commands import records_to_show
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.config import GATEWAY, NodeConfig
 from hasys.lease.leader_view_of_guards import NodeFacts
@@ -171,6 +172,7 @@ class StatusBuilder:
             rival=status.competitor,
             heir=self._machine.next_generation_starter,
             behind=max(status.generations_behind, self._machine.generations_behind),
+            unfinished_commands=records_to_show(cluster, self._machine.group) if cluster else (),
         )
         if cluster is not None and cluster.spec.HasField("detection"):
             result.detection.CopyFrom(cluster.spec.detection)

@@ -17,6 +17,7 @@ from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.modules import templates
 from hasys.modules.definition import Module, is_condition_met
 from hasys.modules.site_addresses import add_site_addresses
+from hasys.util.cancellation import finish_despite_cancellation
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import preflight, rollback, upgrade
 from hasys.workflows.installation.upgrade import SITE_ADDRESS_KEY as SITE_ADDRESS_KEY
@@ -29,6 +30,7 @@ from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.service_steps import reachable_servers
+from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command
 from hasys.workflows.volumes import module_volume_setup
 from hasys.workflows.wait import wait_until_running
 
@@ -78,6 +80,11 @@ class InstallPlan:
     """Whether an upgrade deletes a resource that runs the service, which must stop before its successor starts."""
     changes_directories: bool = False
     """Whether an upgrade adds or removes a replicated directory."""
+    command: str = "hasys module install"
+    """The command that ``hasys status`` names while the installation is unfinished."""
+    source: str = ""
+    """The path of a module that is not included with hasys."""
+    display_name: str = ""
 
 
 async def select_nodes_and_saved_values(
@@ -340,30 +347,46 @@ async def execute_install(
         raise _group_exists_error(group)
     if plan.volume is not None:
         await module_volume_setup.create_volume(cluster, plan.volume, on_progress)
+    earlier = await find_interrupted(cluster, group)
     variables = {**plan.values, "group": group}
-    undo = await rollback.record_undo_commands(cluster, plan.definition, variables, plan.nodes)
-    is_on_volume = False
-    try:
-        await check_server_requirements(
-            cluster,
-            plan.nodes,
-            {step: msg("module_install.step_failed", "command failed: {command}", command=step) for step in plan.steps},
-            PREPARE_TIMEOUT_SECONDS,
-        )
-        if plan.volume is not None:
-            is_on_volume = True
-            await module_volume_setup.copy_data(cluster, plan.volume, on_progress)
-        await apply()
-        await wait()
-    except asyncio.CancelledError as error:
-        on_warning(await _recover(cluster, group, manifests, undo, error, is_on_volume=is_on_volume))
-        raise
-    except HasysError as error:
-        result = await _recover(cluster, group, manifests, undo, error, is_on_volume=is_on_volume)
-        if isinstance(error, Refused):
-            raise Refused(concat(error, "\n", result)) from None
-        on_warning(result)  # Other errors keep their type, which decides the exit status.
-        raise
+    undo = await rollback.plan_undo(cluster, plan.definition, variables, plan.nodes, plan.steps, manifests.objects)
+    if earlier_undo := rollback.Undo.load(earlier):
+        undo = undo.including(earlier_undo)
+    is_on_volume = plan.volume is not None and earlier is not None and earlier_undo is None
+    unprotect, repeat = f"hasys unprotect {group}", _format_command_line(plan, group)
+    remedy, saved = (repeat, "") if is_on_volume else (unprotect, undo.dump())
+    steps = {step: msg("module_install.step_failed", "command failed: {command}", command=step) for step in plan.steps}
+    # A group with managed data is kept even if it fails.
+    expiry = pb.UnfinishedCommand.GroupStarted if undo.has_managed_data else pb.UnfinishedCommand.GroupRunning
+    async with track_command(cluster, group, plan.command, remedy, expiry=expiry, undo=saved) as tracked:
+        try:
+            await check_server_requirements(cluster, plan.nodes, steps, PREPARE_TIMEOUT_SECONDS)
+            if plan.volume is not None:
+                await tracked.update(remedy=repeat, undo="")
+                is_on_volume = True
+                await module_volume_setup.copy_data(cluster, plan.volume, on_progress)
+            await apply()
+            await wait()
+        except (asyncio.CancelledError, HasysError, OSError) as error:
+            if tracked.superseded is not None:
+                raise
+            result = await finish_despite_cancellation(
+                _recover(cluster, undo, tracked, error, repeat if is_on_volume else "")
+            )
+            if isinstance(error, Refused):
+                raise Refused(concat(error, "\n", result)) from None
+            on_warning(result)  # Other errors keep their type, which decides the exit status.
+            raise
+
+
+def _format_command_line(plan: InstallPlan, group: str) -> str:
+    """Return the command that repeats an installation. Unlike ``hasys protect``, it accepts a stopped service."""
+    values = {**plan.values, **({"device": plan.volume.disk} if plan.volume is not None else {})}
+    options = [f"--group={group}", *(f"--node={node}" for node in plan.nodes)]
+    options += (f"--site-address={address}" for address in values.pop(SITE_ADDRESS_KEY, "").split())
+    options += (f"--set={name}={value}" for name, value in values.items())
+    options += [f"--display-name={plan.display_name}"] if plan.display_name else []
+    return shlex.join(["hasys", "module", "install", plan.source or plan.definition.name, *options])
 
 
 async def _wait_until_released(cluster: Client, paths: Sequence[str], nodes: Collection[str]) -> None:
@@ -377,30 +400,40 @@ async def _wait_until_released(cluster: Client, paths: Sequence[str], nodes: Col
 @asynccontextmanager
 async def _stopped(cluster: Client, group: str, node: str, timeout: float) -> AsyncIterator[None]:
     """Stop a group, and afterward start it on ``node``, even after an error."""
-    try:
-        await run_group_operation(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop, group=group), timeout)
-        yield
-    finally:
-        start = pb.OperationSpec(type=pb.OperationSpec.Start, group=group, node=node)
-        await run_group_operation(cluster, start, timeout)
+    # A timed stop could end on another node, whose files would then become those of a new directory.
+    async with track_command(cluster, group, "hasys module upgrade", f"hasys start {group} --to {node}"):
+        try:
+            await run_group_operation(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop, group=group), timeout)
+            yield
+        finally:
+            start = pb.OperationSpec(type=pb.OperationSpec.Start, group=group, node=node)
+            await finish_despite_cancellation(run_group_operation(cluster, start, timeout))
 
 
 async def _recover(
-    cluster: Client, group: str, manifests: Manifests, undo: rollback.UndoCommands, error: BaseException, *,
-    is_on_volume: bool,
-) -> str:  # fmt: skip
-    """Give the service back where that is safe, and return a description of its state."""
+    cluster: Client, undo: rollback.Undo, tracked: TrackedCommand, error: BaseException, repeat: str
+) -> str:
+    """Give the service back where that is safe, and return a description of its state.
+
+    ``repeat`` is the command that continues if the data may already be on a new volume, and otherwise empty.
+    """
+    group = undo.handback.group
     try:
         exists = await rollback.find_group(cluster, group) is not None
-        if is_on_volume and not exists:
+        if repeat and not exists:
             # A second attempt keeps the files on the volume, so it would lose whatever the service wrote in between.
             return msg(
-                "module_install.volume_filled",
-                "the service stays stopped, because its data may already be on the volume; run the same command again",
+                "module_install.continue_on_volume",
+                "the service stays stopped, because its data may already be on the volume; to continue, run: {command}",
+                command=repeat,
             )
-        if exists and not isinstance(error, Refused) and await rollback.is_service_starting(cluster, group):
+        may_still_start = (
+            exists and not isinstance(error, Refused) and await rollback.is_service_starting(cluster, group)
+        )
+        if may_still_start or (exists and undo.has_managed_data):
+            tracked.is_finished = True
             return rollback.describe_kept_group(group)
-        return await rollback.give_back(cluster, group, manifests.objects, undo)
+        return (await rollback.give_back(cluster, undo, tracked))[1]
     except HasysError as second_error:
         return msg(
             "module_install.undo_impossible",
@@ -408,7 +441,7 @@ async def _recover(
             "enable and start the service on {node} if the group does not exist",
             error=second_error,
             group=group,
-            node=next(iter(undo)),
+            node=undo.handback.holder,
         )
 
 

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
 from hasys.model.coded_messages import join_texts, msg
-from hasys.model.errors import HasysError
+from hasys.model.errors import HasysError, Refused
 from hasys.model.service_protection import Handback
 from hasys.modules import templates
 from hasys.modules.definition import Module, PrepareStep, is_condition_met
+from hasys.util import dataclass_json
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.upgrade import directory_paths
 from hasys.workflows.manifests.apply import delete_objects
 from hasys.workflows.module_node_commands import PREPARE_TIMEOUT_SECONDS, run_group_operation, run_on_node
 from hasys.workflows.protection.replica_metadata_removal import remove_replica_metadata
+from hasys.workflows.service_steps import reachable_servers
+from hasys.workflows.tracking import TrackedCommand, wait_for_abandoned_steps
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -27,8 +31,35 @@ SERVICE_KINDS = ("SystemdUnit", "Application", "Database", "PostgreSQL", "OcfRes
 _MANAGED_DATA_KINDS = ("ReplicatedVolume", "SharedDisk", "PostgreSQL")
 """The kinds of resource after whose deletion the service would not find its current data by itself."""
 
-UndoCommands = Mapping[str, Sequence[str]]
-"""For each node, the commands that restore its state before the installation. The first node has the data."""
+
+@dataclass(frozen=True, slots=True)
+class Undo:
+    """What undoes an installation. It is stored with the unfinished command, so the field names must not change."""
+
+    handback: Handback
+    commands: dict[str, tuple[str, ...]]
+    """For each node, the commands that restore its state before the installation."""
+    steps: tuple[str, ...]
+    """The commands that prepare each node."""
+    has_managed_data: bool
+    had_group: bool = False
+    """Whether the group was stored and then stopped, after which ``handback.holder`` has the current data."""
+
+    @staticmethod
+    def load(record: pb.UnfinishedCommand | None) -> Undo | None:
+        undo: Undo | None = dataclass_json.decode(Undo, record.undo.encode()) if record and record.undo else None
+        return undo
+
+    def dump(self) -> str:
+        return dataclass_json.encode(self).decode()
+
+    def including(self, earlier: Undo) -> Undo:
+        """Add the commands of an interrupted attempt. Only that attempt has seen the service as it originally was."""
+        commands = {
+            node: tuple(dict.fromkeys((*earlier.commands.get(node, ()), *self.commands.get(node, ()))))
+            for node in {**earlier.commands, **self.commands}
+        }
+        return earlier if earlier.had_group else replace(self, commands=commands)
 
 
 def undo_rules(step: PrepareStep) -> Iterator[tuple[Sequence[str], Sequence[str], bool]]:
@@ -48,18 +79,25 @@ def undo_rules(step: PrepareStep) -> Iterator[tuple[Sequence[str], Sequence[str]
             yield ("systemctl", "is-active", "-q", unit), start, True
 
 
-async def record_undo_commands(
-    cluster: Client, definition: Module, values: Mapping[str, str], nodes: Sequence[str]
-) -> UndoCommands:
+async def plan_undo(
+    cluster: Client,
+    definition: Module,
+    values: Mapping[str, str],
+    nodes: Sequence[str],
+    steps: Sequence[str],
+    objects: Sequence[pb.Object],
+) -> Undo:
     """Inspect the nodes before they are prepared. ``values`` holds the parameters and the name of the group."""
     rules = [rule for step in definition.prepare if is_condition_met(step.when, values) for rule in undo_rules(step)]
-    commands: dict[str, list[str]] = {node: [] for node in nodes}
+    commands: dict[str, tuple[str, ...]] = dict.fromkeys(nodes, ())
     for node in nodes:
         for test, undo, _ in sorted(rules, key=lambda rule: rule[2]):
             rendered_test = templates.render_command(definition, test, values)
             if not test or not (await run_on_node(cluster, node, rendered_test)).exit_code:
-                commands[node].append(templates.render_command(definition, undo, values))
-    return commands
+                commands[node] += (templates.render_command(definition, undo, values),)
+    units = tuple(obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit"))
+    handback = Handback(values["group"], nodes[0], tuple(nodes), units, tuple(sorted(directory_paths(objects))))
+    return Undo(handback, commands, tuple(steps), any(ref_of(obj).kind in _MANAGED_DATA_KINDS for obj in objects))
 
 
 async def is_service_starting(cluster: Client, group: str) -> bool:
@@ -71,37 +109,63 @@ async def is_service_starting(cluster: Client, group: str) -> bool:
     return False
 
 
-async def give_back(cluster: Client, group: str, objects: Sequence[pb.Object], undo: UndoCommands) -> str:
-    """Delete the group if it was stored, run the undo commands, and return a description of the result.
+async def give_back(cluster: Client, undo: Undo, tracked: TrackedCommand) -> tuple[Handback, str]:
+    """Delete the group if it was stored, and run the undo commands. Return the handback and a summary.
 
     Once the group has existed, the other nodes hold replicas instead of their own data. The service is then started
-    only on one node that has the current data.
+    only on one node that has the current data. ``tracked`` is marked as finished unless an undo command fails.
     """
-    stored, nodes, directories = await find_group(cluster, group), tuple(undo), sorted(directory_paths(objects))
-    if stored is not None:
-        if any(ref_of(obj).kind in _MANAGED_DATA_KINDS for obj in objects):
-            return describe_kept_group(group)
-        stop = pb.OperationSpec(type=pb.OperationSpec.Stop, group=group)
-        if not stored.status.assignment.stopped:
+    group = undo.handback.group
+    await wait_for_abandoned_steps(cluster, undo.steps, PREPARE_TIMEOUT_SECONDS)
+    if (stored := await find_group(cluster, group)) is not None:
+        await _with_current_holder(cluster, undo, stored)  # Without a holder, the group must not be stopped.
+        if not stored.status.assignment.stopped and not stored.metadata.HasField("deleting"):
+            stop = pb.OperationSpec(type=pb.OperationSpec.Stop, group=group)
             await run_group_operation(cluster, stop, PREPARE_TIMEOUT_SECONDS)
-        if directories:
-            first, in_sync = next(iter(undo)), (await find_group(cluster, group) or stored).status.directories
-            undo = {first if first in in_sync.members or not in_sync.writer else in_sync.writer: undo[first]}
+        undo = replace(
+            await _with_current_holder(cluster, undo, await find_group(cluster, group) or stored), had_group=True
+        )
+        await tracked.update(undo=undo.dump())  # The deletion removes the record of who has the data.
         async for _ in delete_objects(cluster, [Ref("Group", "", group)], PREPARE_TIMEOUT_SECONDS):
             pass
-        units = [obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit")]
-        undo = {node: [*map(_drop_in_removal, units), *commands] for node, commands in undo.items()}
-    failures = [line for node, commands in undo.items() for line in await _run_all(cluster, node, commands)]
+    removals = [_drop_in_removal(unit) for unit in undo.handback.units if undo.had_group]
+    failures = [
+        line for node, own in undo.commands.items() for line in await _run_all(cluster, node, [*removals, *own])
+    ]
     warnings: list[str] = []
-    if stored is not None:
-        handback = Handback(group=group, holder=next(iter(undo)), nodes=nodes, directories=tuple(directories))
-        await remove_replica_metadata(cluster, handback, warnings.append)
+    if undo.had_group:
+        await remove_replica_metadata(cluster, undo.handback, warnings.append)
+    tracked.is_finished = not failures
     success = msg(
         "module_install.given_back",
         "the installation was undone; on {names}, the service is as it was before",
-        names=", ".join(undo),
+        names=", ".join(undo.commands),
     )
-    return join_texts("\n", [*(failures or [success]), *warnings])
+    return undo.handback, join_texts("\n", [*(failures or [success]), *warnings])
+
+
+async def _with_current_holder(cluster: Client, undo: Undo, group: pb.Group) -> Undo:
+    """Limit the undo commands to one reachable node that has the current data. Raises ``Refused`` if there is none."""
+    if not undo.handback.directories:
+        return undo
+    first, in_sync, reachable = undo.handback.holder, group.status.directories, await reachable_servers(cluster)
+    current = [node for node in (first, in_sync.writer, *sorted(in_sync.members)) if node in in_sync.members]
+    current = current or [in_sync.writer or first]
+    if (holder := next((node for node in current if node in reachable), None)) is None:
+        raise holder_unreachable_error(current[0], group.metadata.name)
+    return replace(undo, handback=replace(undo.handback, holder=holder), commands={holder: undo.commands[first]})
+
+
+def holder_unreachable_error(node: str, group: str) -> Refused:
+    return Refused(
+        msg(
+            "unprotect.holder_unreachable",
+            "{node} has the current data of {group} but is not reachable; try again when it is back, or when the "
+            "group runs on another node",
+            node=node,
+            group=group,
+        )
+    )
 
 
 def describe_kept_group(group: str) -> str:

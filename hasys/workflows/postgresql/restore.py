@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -27,6 +28,7 @@ from hasys.workflows.operations import run_operation
 from hasys.workflows.postgresql.backup import make_read_only
 from hasys.workflows.postgresql.lookup import Database, find_database
 from hasys.workflows.postgresql.requests import request_on_node
+from hasys.workflows.tracking import TrackedCommand, dismiss, track_command
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -66,6 +68,19 @@ class Restore:
         """
         if self.target.is_latest:  # Whatever is replayed now does not prolong the downtime.
             await self._check_still_complete(cluster, prepared, await self.prepare(cluster))
+        async with track_command(cluster, self.group, _REASON, self._format_command_line()) as tracked:
+            return await self._replace_data(cluster, prepared, tracked)
+
+    def _format_command_line(self) -> str:
+        """Return the command that repeats this restore. A relative time has become absolute in it."""
+        names = ("time", "lsn", "name", "backup", "timeline")
+        options = [f"--{name}={value}" for name in names if (value := getattr(self.target, name))]
+        options += ["--latest"] if self.target.is_latest else []
+        options += [] if _has_all_commits(self.database, self.node) else ["--accept-loss"]
+        database = f"{self.group}/{self.database.resource.metadata.name}"
+        return shlex.join(["hasys", "postgresql", "restore", database, *options, f"--on={self.node}"])
+
+    async def _replace_data(self, cluster: Client, prepared: RecoveryResult, tracked: TrackedCommand) -> RecoveryResult:
         before = await self._reload(cluster)
         if prepared.is_copy:
             await make_read_only(cluster, before)
@@ -75,6 +90,7 @@ class Restore:
             result = await self._request(cluster, COMMIT_ACTION)
             await self._check_still_complete(cluster, prepared, result)
         except Refused as error:
+            await tracked.update(remedy=f"hasys start {self.group}")
             if before.group.status.assignment.node:
                 await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Start))
             raise _not_replaced_error(error) from None
@@ -243,4 +259,6 @@ async def cancel_restores(cluster: Client, name: str) -> list[str]:
     nodes = sorted(node for node in replicas if replicas[node].postgresql.HasField("restore") and node in reachable)
     for node in nodes:
         await Restore(database, node, RecoveryTarget()).discard(cluster)
+    with suppress(Refused):  # A restore that is still running now fails, and ends its record itself.
+        await dismiss(cluster, database.group.metadata.name, _REASON)
     return nodes

@@ -23,6 +23,7 @@ from hasys.workflows.operations import run_operation
 from hasys.workflows.postgresql.lookup import Database, find_database
 from hasys.workflows.postgresql.requests import request_on_node
 from hasys.workflows.progress import ProgressCallback
+from hasys.workflows.tracking import dismiss, find_interrupted, track_command
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -33,6 +34,7 @@ RESTART_TIMEOUT_SECONDS = 900.0
 CLEANUP_TIMEOUT_SECONDS = 60.0
 """The time that the removal of the unused instances may take after a failure."""
 NODE_CHECK_SECONDS, MAX_CHECKS_WHILE_LOST = 2.0, 4
+_ROLLBACK_COMMAND = "hasys postgresql upgrade --rollback"
 _STREAMING = ("InStep", "Following")
 
 
@@ -239,16 +241,31 @@ def require_reversible(target: Target) -> None:
 
 async def roll_back(cluster: Client, target: Target, node: str, report: ProgressCallback) -> None:
     """Stop the group, make the old data on ``node`` authoritative, and start the group. Raises ``HasysError``."""
-    report(msg("major_upgrade.stopping_group", "stopping {group}", group=target.group))
-    await _run_group_operation(cluster, target, pb.OperationSpec.Stop)
-    try:
-        await _run_step(cluster, target, node, StepRequest(Step.ROLLBACK))
-    except Refused:
-        with suppress(HasysError):  # The first error is the one to report.
-            await _run_group_operation(cluster, target, pb.OperationSpec.Start)
-        raise
-    report(msg("major_upgrade.starting_group", "starting {group} on {node}", group=target.group, node=node))
+    remedy = f"hasys postgresql upgrade {target.name} --rollback"
+    async with track_command(cluster, target.group, _ROLLBACK_COMMAND, remedy):
+        report(msg("major_upgrade.stopping_group", "stopping {group}", group=target.group))
+        await _run_group_operation(cluster, target, pb.OperationSpec.Stop)
+        try:
+            await _run_step(cluster, target, node, StepRequest(Step.ROLLBACK))
+        except Refused:
+            with suppress(HasysError):  # The first error is the one to report.
+                await _run_group_operation(cluster, target, pb.OperationSpec.Start)
+            raise
+        report(msg("major_upgrade.starting_group", "starting {group} on {node}", group=target.group, node=node))
+        await _run_group_operation(cluster, target, pb.OperationSpec.Start)
+
+
+async def resume_rollback(cluster: Client, target: Target, report: ProgressCallback) -> bool:
+    """Start the group if an interrupted rollback has done everything else, and return whether that was the case."""
+    record = await find_interrupted(cluster, target.group)
+    if record is None or record.command != _ROLLBACK_COMMAND:
+        return False
+    if (target := await find_target(cluster, target.name)).change.previous_cluster:
+        return False
+    report(msg("major_upgrade.starting_group", "starting {group} on {node}", group=target.group, node=target.primary))
     await _run_group_operation(cluster, target, pb.OperationSpec.Start)
+    await dismiss(cluster, target.group)
+    return True
 
 
 async def finish(cluster: Client, target: Target) -> list[str]:

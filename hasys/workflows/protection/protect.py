@@ -12,12 +12,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
+from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.service_protection import Findings, Handback, Listener, Prerequisites, ServiceProfile, Takeover
+from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.new_services.directory import allows_split_brain
@@ -27,6 +29,7 @@ from hasys.workflows.protection.node_selection import check_server_requirements,
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
 from hasys.workflows.protection.unprotect import unprotect_group
 from hasys.workflows.service_steps import reachable_servers, run_service_step
+from hasys.workflows.tracking import track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_running
 
 if TYPE_CHECKING:
@@ -171,38 +174,35 @@ async def execute_protect(
     takeover = Takeover(profile.unit, profile.sockets, profile.directories)
     # With this record, 'hasys unprotect' restores the service even if this process is killed before the group exists.
     await run_service_step(cluster, source, "save", _initial_state(profile, plan.group))
-    on_progress(msg("protect.restarting", "restarting {unit} in group {group}", unit=profile.unit, group=plan.group))
-    await run_service_step(cluster, source, "take-over", takeover)
-    await _apply_and_wait(cluster, plan.trial_manifest, timeout)
-    if plan.addresses is not None and profile.main_listener is not None:
-        await _wait_until_listening(
-            profile, profile.main_listener, str(plan.addresses.address.ip), is_listening, timeout
+    command = "hasys manager protect" if profile.unit == MANAGER_UNIT else "hasys protect"
+    # The group runs before it has its other nodes.
+    async with track_command(
+        cluster, plan.group, command, f"hasys unprotect {plan.group}", expiry=pb.UnfinishedCommand.Never
+    ):
+        on_progress(
+            msg("protect.restarting", "restarting {unit} in group {group}", unit=profile.unit, group=plan.group)
         )
-    await run_service_step(cluster, source, "forget", plan.group)
-    for node in others:
-        on_progress(msg("protect.adding_node", "adding {node} to group {group}", node=node, group=plan.group))
-        await run_service_step(cluster, node, "take-over", takeover)
-    await _apply_and_wait(cluster, plan.manifest, timeout)
+        await run_service_step(cluster, source, "take-over", takeover)
+        await wait_until_running(cluster, await _apply(cluster, plan.trial_manifest, timeout), timeout)
+        if plan.addresses is not None and profile.main_listener is not None:
+            await _wait_until_listening(
+                profile, profile.main_listener, str(plan.addresses.address.ip), is_listening, timeout
+            )
+        await run_service_step(cluster, source, "forget", plan.group)
+        for node in others:
+            on_progress(msg("protect.adding_node", "adding {node} to group {group}", node=node, group=plan.group))
+            await run_service_step(cluster, node, "take-over", takeover)
+        applied = await _apply(cluster, plan.manifest, timeout)
+    await wait_until_running(cluster, applied, timeout)
 
 
 async def roll_back(cluster: Client, profile: ServiceProfile, group: str, timeout: float) -> str:
     """Undo a failed or interrupted attempt to protect a service, and return the node on which the service now runs."""
-    await _wait_for_pending_commands(cluster, profile.unit, timeout)
+    await wait_for_abandoned_steps(cluster, [profile.unit], timeout)
     with suppress(NotFound):
         return (await unprotect_group(cluster, group, timeout, enable=profile.is_enabled)).holder
     await run_service_step(cluster, profile.prerequisites.source, "hand-back", _initial_state(profile, group))
     return profile.prerequisites.source
-
-
-async def _wait_for_pending_commands(cluster: Client, unit: str, timeout: float) -> None:
-    """Wait for the commands on the unit that an interrupted attempt left running, because they may still stop it."""
-    deadline = asyncio.get_running_loop().time() + timeout
-    while asyncio.get_running_loop().time() < deadline:
-        operations = (obj.operation for obj in (await cluster.list("Operation")).objects)
-        pending = (item.spec for item in operations if item.status.state not in ("Succeeded", "Failed"))
-        if not any(unit in argument for spec in pending for argument in spec.command):
-            return
-        await asyncio.sleep(POLL_SECONDS)
 
 
 def _initial_state(profile: ServiceProfile, group: str) -> Handback:
@@ -236,11 +236,11 @@ async def take_over_on(cluster: Client, node: str, group: str) -> None:
         await run_service_step(cluster, node, "take-over", Takeover(unit, sockets, tuple(paths)))
 
 
-async def _apply_and_wait(cluster: Client, manifest: str, timeout: float) -> None:
+async def _apply(cluster: Client, manifest: str, timeout: float) -> list[Ref]:
     manifests = load_manifest(manifest)
     async for _ in apply_manifests(cluster, manifests, timeout):
         pass
-    await wait_until_running(cluster, map(ref_of, manifests.objects), timeout)
+    return [ref_of(obj) for obj in manifests.objects]
 
 
 async def _wait_until_listening(

@@ -8,21 +8,24 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.group_placement import named_groups
 from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.unfinished_commands import is_obsolete
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.service_protection import Findings, Handback
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.installation import rollback
 from hasys.workflows.operations import run_operation
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.replica_metadata_removal import remove_replica_metadata
 from hasys.workflows.service_steps import reachable_servers, run_service_step
+from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_gone
 
 if TYPE_CHECKING:
@@ -39,10 +42,21 @@ class UnprotectPlan:
     """The programs and shares that have no systemd unit, and that therefore stay stopped."""
     has_backups: bool = False
     """Whether hasys archives the WAL of a database in the group."""
+    undo: rollback.Undo | None = None
+    """Set if the interrupted installation of a module is undone instead."""
 
 
 async def plan_unprotect(cluster: Client, name: str) -> UnprotectPlan:
     """Check that the protection can be removed now, without changing anything. Raises :class:`Refused`."""
+    record = await find_interrupted(cluster, name)
+    if record is not None and (undo := rollback.Undo.load(record)) is not None:
+        group = await rollback.find_group(cluster, name)
+        if group is None or not (undo.has_managed_data or is_obsolete(record, group)):
+            return UnprotectPlan(undo.handback, undo=undo)
+    return await _plan_handback(cluster, name)
+
+
+async def _plan_handback(cluster: Client, name: str) -> UnprotectPlan:
     groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
     if name not in groups:
         plan = UnprotectPlan(await _load_handback(cluster, name))
@@ -60,15 +74,7 @@ async def plan_unprotect(cluster: Client, name: str) -> UnprotectPlan:
         await _check_no_dependents(cluster, name, list(groups.values()))
         plan = describe_group(group, (await cluster.list("", name)).objects)
     if plan.handback.holder not in await reachable_servers(cluster):
-        raise Refused(
-            msg(
-                "unprotect.holder_unreachable",
-                "{node} has the current data of {group} but is not reachable; try again when it is back, or when the "
-                "group runs on another node",
-                node=plan.handback.holder,
-                group=name,
-            )
-        )
+        raise rollback.holder_unreachable_error(plan.handback.holder, name)
     return plan
 
 
@@ -85,32 +91,53 @@ async def unprotect_group(
 
     Without ``enable``, the services are started but do not start at boot.
     """
-    handback = (await plan_unprotect(cluster, name)).handback
-    if group := await _find_group(cluster, name):
-        # A node that cannot run the steps must be found while the service still runs.
-        await run_service_step(cluster, handback.holder, "load", name)
-        if not group.status.assignment.stopped and not group.metadata.HasField("deleting"):
-            on_progress(msg("unprotect.stopping", "stopping group {group}", group=name))
-            await _stop_group(cluster, name, timeout)
-        handback = replace((await plan_unprotect(cluster, name)).handback, enable=enable)
-        for node in await _reachable_nodes_of(cluster, handback):
-            await run_service_step(cluster, node, "save", handback)
-        with suppress(NotFound):
-            await cluster.delete(Ref("Group", "", name))
-        await wait_until_gone(cluster, [Ref("Group", "", name)], timeout)
-        on_progress(msg("unprotect.deleted", "deleted group {group}", group=name))
-    reachable = await _reachable_nodes_of(cluster, handback)
-    for node in reachable:
-        findings = await run_service_step(cluster, node, "hand-back", handback, Findings)
-        for warning in findings.warnings:
-            on_warning(warning)
-    await remove_replica_metadata(cluster, handback, on_warning)
+    plan = await plan_unprotect(cluster, name)
+    if plan.undo is not None:
+        return await _undo_installation(cluster, plan.undo, on_progress)
+    handback = plan.handback
+    async with _track(cluster, name):
+        await wait_for_abandoned_steps(cluster, handback.units, timeout)
+        if group := await rollback.find_group(cluster, name):
+            # A node that cannot run the steps must be found while the service still runs.
+            await run_service_step(cluster, handback.holder, "load", name)
+            if not group.status.assignment.stopped and not group.metadata.HasField("deleting"):
+                on_progress(msg("unprotect.stopping", "stopping group {group}", group=name))
+                await _stop_group(cluster, name, timeout)
+            handback = replace((await _plan_handback(cluster, name)).handback, enable=enable)
+            for node in await _reachable_nodes_of(cluster, handback):
+                await run_service_step(cluster, node, "save", handback)
+            with suppress(NotFound):
+                await cluster.delete(Ref("Group", "", name))
+            await wait_until_gone(cluster, [Ref("Group", "", name)], timeout)
+            on_progress(msg("unprotect.deleted", "deleted group {group}", group=name))
+        reachable = await _reachable_nodes_of(cluster, handback)
+        for node in reachable:
+            findings = await run_service_step(cluster, node, "hand-back", handback, Findings)
+            for warning in findings.warnings:
+                on_warning(warning)
+        await remove_replica_metadata(cluster, handback, on_warning)
     for node in reversed(reachable):
         await run_service_step(cluster, node, "forget", name)
     for node in handback.nodes:
         if node not in reachable:
             on_warning(_describe_unreachable_standby(node, handback))
     return handback
+
+
+def _track(cluster: Client, name: str, undo: str = "") -> AbstractAsyncContextManager[TrackedCommand]:
+    command = "hasys unprotect"
+    return track_command(
+        cluster, name, command, f"{command} {name}", expiry=pb.UnfinishedCommand.GroupRunning, undo=undo
+    )
+
+
+async def _undo_installation(cluster: Client, undo: rollback.Undo, on_progress: ProgressCallback) -> Handback:
+    async with _track(cluster, undo.handback.group, undo.dump()) as tracked:
+        handback, result = await rollback.give_back(cluster, undo, tracked)
+        if not tracked.is_finished:
+            raise Refused(result)
+    on_progress(result)
+    return replace(handback, units=())  # The undo commands start only what ran before.
 
 
 def find_holder(group: pb.Group) -> str:
@@ -214,13 +241,6 @@ async def _check_no_dependents(cluster: Client, name: str, groups: Sequence[pb.G
                 names=", ".join(sorted(dependents)),
             )
         )
-
-
-async def _find_group(cluster: Client, name: str) -> pb.Group | None:
-    try:
-        return (await cluster.get("Group", name)).group
-    except NotFound:
-        return None
 
 
 async def _stop_group(cluster: Client, name: str, timeout: float) -> None:

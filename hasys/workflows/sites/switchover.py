@@ -267,7 +267,7 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
     """Stop the groups gracefully, so that their data is consistent, and then make the site step down.
 
     On any error the groups are started again. If the site has meanwhile stepped down by itself, the other site answers,
-    and the groups start there.
+    and the groups start there. Each stop has a time limit, so the groups run again even if this client disappears.
     """
     status = await cluster.status()
     stopping = serving_groups(status) if status.cluster.rival else []
@@ -283,6 +283,7 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
                 type=pb.OperationSpec.Stop,
                 group=name,
                 reason=msg("site_switchover.yield_reason", "yielding to another site"),
+                lasts=duration(timeout + _AUTO_RESTART_MARGIN_SECONDS),
             )
             await cluster.create_operation(spec)
         if stopping:

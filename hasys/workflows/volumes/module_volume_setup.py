@@ -24,6 +24,7 @@ class PendingVolume:
     plan: VolumePlan
     nodes: Sequence[str]
     """The two nodes. The first one has the data."""
+    disk: str
     directory: str
     description: str
     """A description of the operation for the servers' records."""
@@ -68,7 +69,7 @@ async def plan_volume(
                 capacity=format_size(capacity * 0.9),
             )
         )
-    return PendingVolume(plan, nodes, directory, description)
+    return PendingVolume(plan, nodes, disk, directory, description)
 
 
 async def create_volume(

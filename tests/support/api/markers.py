@@ -83,6 +83,11 @@ def _joint_drill() -> pb.DrillReport:
     return filled(pb.DrillReport, shared, groups=[OWN, OTHER], steps=steps)
 
 
+def _unfinished_commands() -> list[pb.UnfinishedCommand]:
+    hidden = [filled(pb.UnfinishedCommand, marked(SECRET), group=group) for group in (OTHER, "")]
+    return [filled(pb.UnfinishedCommand, own, undo=COMMAND), *hidden]
+
+
 def status() -> api.StatusResponse:
     metrics = filled(
         mpb.NodeFigures, shared, unable={OTHER: SECRET, f"{OTHER}@n1": SECRET},
@@ -96,8 +101,15 @@ def status() -> api.StatusResponse:
         filled(api.GroupView, own, drill=_joint_drill(), adoption=filled(api.AdoptionView, shared)),
         filled(api.GroupView, marked(SECRET), name=OTHER),
     ]
+    cluster = filled(api.ClusterView, shared, unfinished_commands=_unfinished_commands())
     return filled(
-        api.StatusResponse, shared, nodes=[node], groups=groups, gone_groups=[DELETED], figures={"n1": metrics}
+        api.StatusResponse,
+        shared,
+        cluster=cluster,
+        nodes=[node],
+        groups=groups,
+        gone_groups=[DELETED],
+        figures={"n1": metrics},
     )
 
 
@@ -150,7 +162,9 @@ def objects() -> list[pb.Object]:
     group.status.drill.CopyFrom(_joint_drill())
     group.status.adoption.CopyFrom(filled(pb.Adoption, shared, id=OTHER, holders={OTHER: "n1"}, settings={"a": SECRET}))
     node.status.reboot.CopyFrom(filled(pb.NodeReboot, marked(SECRET)))
-    bodies = [group, node, filled(pb.Cluster, shared)]
+    cluster = filled(pb.Cluster, shared)
+    cluster.status.unfinished_commands.extend(_unfinished_commands())
+    bodies = [group, node, cluster]
     for kind in KINDS.values():
         if kind.name not in ("Node", "Cluster", "Event", "Operation"):
             body = filled(kind.message, marked(SECRET))

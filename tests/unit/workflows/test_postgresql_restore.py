@@ -11,6 +11,7 @@ from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.errors import Refused
 from hasys.model.postgresql_restore import CANCEL_ACTION, COMMIT_ACTION, PREPARE_ACTION, RecoveryResult, RecoveryTarget
 from hasys.util import dataclass_json
+from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import restore as postgresql_restore
 from hasys.workflows.postgresql.lookup import Database
@@ -78,6 +79,9 @@ class FakeCluster:
     async def install(self, node: str, prepared: RecoveryResult = COMPLETE) -> RecoveryResult:
         restore = Restore(await self.find_database(), node, RecoveryTarget())
         return await restore.install(cast(Any, self), prepared)
+
+    async def list(self, kind: str) -> api.ListResponse:
+        return api.ListResponse()
 
     async def find_database(self, *_: object) -> Database:
         return replace(database(), group=pb.Group.FromString(self.group.SerializeToString()))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -21,11 +22,13 @@ from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.display_name_option import display_name_option, with_display_name
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
+from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.modules import builtin, signed_archive, templates
+from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import parse_tests
 from hasys.modules.test_spec import values_for_test as lab_values
@@ -132,6 +135,7 @@ def show(name: str) -> None:
 @proposal_options
 @timeout_option("5m", "until everything is running")
 @context_option
+@multi_step(on_hangup="interrupt")
 def install(
     name: str, settings: Sequence[str], elsewhere: Sequence[str], group: str, display_name: str, nodes: Sequence[str],
     out: Path | None, key: str, dry_run: bool, yes: bool, output: str, expect: str, timeout: float,
@@ -150,6 +154,7 @@ def install(
         _install(
             definition, group or definition.name, settings, elsewhere, nodes, out, report, dry_run=dry_run, yes=yes,
             timeout=timeout, is_upgrade=False, display_name=display_name,
+            source="" if definition is builtin_modules().get(name) else os.path.abspath(name),
         )  # fmt: skip
 
 
@@ -177,6 +182,7 @@ def install(
 @proposal_options
 @timeout_option("5m", "until everything is running")
 @context_option
+@multi_step(on_hangup="finish")
 def upgrade(
     group: str, settings: Sequence[str], elsewhere: Sequence[str], name: str, key: str, dry_run: bool, yes: bool,
     output: str, expect: str, timeout: float,
@@ -328,7 +334,7 @@ def _confirm_trust_in_signer(expected: str, module_name: str, signer: str) -> bo
 def _install(
     definition: Module, group: str, settings: Sequence[str], site_addresses: Sequence[str],
     requested_nodes: Sequence[str], out: Path | None, report: ProposalReport, *, dry_run: bool, yes: bool,
-    timeout: float, is_upgrade: bool, display_name: str = "",
+    timeout: float, is_upgrade: bool, display_name: str = "", source: str = "",
 ) -> None:  # fmt: skip
     """Collect the parameters, check and prepare the servers, and apply the manifest or write it to ``out``."""
     if out is not None and out.exists():
@@ -351,7 +357,9 @@ def _install(
             manifest_only=out is not None, on_progress=print_message,
         )
     )  # fmt: skip
-    plan = replace(plan, manifest=with_display_name(plan.manifest, display_name))
+    plan = replace(
+        plan, manifest=with_display_name(plan.manifest, display_name), display_name=display_name, source=source
+    )
     report.propose(plan.manifest, load_manifest(definition, plan.manifest).objects, plan.values)
     report.preparation, report.restart_on = list(plan.steps), plan.restart_on
     if plan.addresses is not None:

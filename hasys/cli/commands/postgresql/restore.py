@@ -11,6 +11,7 @@ import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output.database_restore import describe_restore
 from hasys.cli.output.printing import output_option, print_json
@@ -197,6 +198,7 @@ def _confirm(job: Restore) -> None:
         raise click.Abort
 
 
+@multi_step(on_hangup="finish")
 def _install(job: Restore, prepared: RecoveryResult) -> RecoveryResult:
     echo(msg("cli_restore_database.installing", "stopping {group} and replacing its data", group=job.group), err=True)
     try:

@@ -9,6 +9,7 @@ import click
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import DATABASE
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
@@ -31,6 +32,7 @@ from hasys.workflows.postgresql.upgrade import Target
 @click.option("--finish", is_flag=True, help="Delete the previous version's data, which rules out a rollback.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 @context_option
+@multi_step(on_hangup="finish")
 def upgrade(
     name: str,
     version: int | None,
@@ -141,6 +143,8 @@ def _complete(target: Target) -> None:
 
 
 def _roll_back(target: Target, *, yes: bool) -> None:
+    if run_with_client(lambda cluster: workflow.resume_rollback(cluster, target, echo)):
+        return
     node = run_with_client(lambda cluster: workflow.plan_rollback(cluster, target))
     old, new = target.change.previous_cluster, target.change.cluster
     question = msg(

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-import signal
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -20,6 +18,7 @@ from hasys.cli.commands.new.display_name_option import display_name_option, with
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.commands.protect import proposal
+from hasys.cli.interrupts import multi_step
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import concat, msg
@@ -37,11 +36,13 @@ from hasys.node.protection.module_choice import (
     find_data_outside,
     find_postgresql_directory,
 )
+from hasys.util.cancellation import finish_despite_cancellation
 from hasys.util.files import create_and_sync_file
 from hasys.workflows.installation import modules
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection import service_manifest
 from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
+from hasys.workflows.tracking import Superseded
 
 _PATH = click.Path(exists=True, resolve_path=True)
 
@@ -96,6 +97,7 @@ class _Request:
 @proposal_options
 @timeout_option("10m", "until the service is running")
 @context_option
+@multi_step(on_hangup="interrupt")
 def protect(
     unit: str | None, list_only: bool, address: str, elsewhere: Sequence[str], group: str, display_name: str,
     nodes: Sequence[str], added: Sequence[str], skipped: Sequence[str], settings: Sequence[str], no_module: bool,
@@ -244,6 +246,7 @@ def _protect_with_module(request: _Request, definition: Module, values: dict[str
         )
     )  # fmt: skip
     plan = replace(plan, manifest=with_display_name(plan.manifest, request.display_name))
+    plan = replace(plan, command="hasys protect", display_name=request.display_name)
     manifests = modules.load_manifest(definition, plan.manifest)
     request.report.propose(plan.manifest, manifests.objects, plan.values)
     run_with_client(lambda cluster: workflow.check_manifests(cluster, manifests))
@@ -316,51 +319,29 @@ def apply_or_roll_back(profile: ServiceProfile, group: str, timeout: float, appl
     """Call ``apply``. If it fails or is interrupted, return the service to systemd."""
     # The prompt may have waited for long, and a rollback must not delete a group that another user has created since.
     run_with_client(lambda cluster: workflow.check_not_protected(cluster, profile.unit, group))
-    with _interrupt_on_termination():
-        _try_to_apply(profile, group, timeout, apply)
-
-
-@contextmanager
-def _interrupt_on_termination() -> Iterator[None]:
-    """Treat the first SIGTERM or SIGHUP, which the loss of an SSH connection causes, like Ctrl-C. Ignore the rest."""
-    handled = [number for number in (signal.SIGHUP, signal.SIGTERM) if signal.getsignal(number) == signal.SIG_DFL]
-
-    def interrupt(*_: object) -> None:
-        for number in handled:
-            signal.signal(number, signal.SIG_IGN)
-        raise KeyboardInterrupt
-
-    for number in handled:
-        signal.signal(number, interrupt)
-    try:
-        yield
-    finally:
-        for number in handled:
-            signal.signal(number, signal.SIG_DFL)
-
-
-def _try_to_apply(profile: ServiceProfile, group: str, timeout: float, apply: Callable[[], None]) -> None:
     unit = profile.unit
     try:
         apply()
+    except Superseded:
+        raise
     except (HasysError, OSError, KeyboardInterrupt) as error:
         cause = str(error) or msg("protect.interrupted", "interrupted")
+        warn(msg("protect.rolling_back", "returning {unit} to systemd", unit=unit))
         try:
-            warn(msg("protect.rolling_back", "returning {unit} to systemd", unit=unit))
-        finally:  # The terminal may be gone.
-            try:
-                node = run_with_client(lambda cluster: workflow.roll_back(cluster, profile, group, timeout))
-            except HasysError as failure:
-                raise Refused(
-                    msg(
-                        "protect.rollback_failed",
-                        "{cause}\n{unit} could not be returned to systemd ({error}); run 'hasys unprotect {group}'",
-                        cause=cause,
-                        unit=unit,
-                        error=failure,
-                        group=group,
-                    )
-                ) from None
+            node = run_with_client(
+                lambda cluster: finish_despite_cancellation(workflow.roll_back(cluster, profile, group, timeout))
+            )
+        except HasysError as failure:
+            raise Refused(
+                msg(
+                    "protect.rollback_failed",
+                    "{cause}\n{unit} could not be returned to systemd ({error}); run 'hasys unprotect {group}'",
+                    cause=cause,
+                    unit=unit,
+                    error=failure,
+                    group=group,
+                )
+            ) from None
         outcome = msg("protect.rolled_back", "{unit} runs on {node} again, without protection", unit=unit, node=node)
         raise Refused(concat(cause, "\n", outcome)) from None
 

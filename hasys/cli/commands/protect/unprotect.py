@@ -7,6 +7,7 @@ import click
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.protect.proposal import confirm
+from hasys.cli.interrupts import multi_step
 from hasys.cli.name_completion import GROUP
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
@@ -22,6 +23,7 @@ from hasys.workflows.protection.unprotect import UnprotectPlan, plan_unprotect, 
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @timeout_option("10m", "for the group to stop")
 @context_option
+@multi_step(on_hangup="finish")
 def unprotect(group: str, dry_run: bool, yes: bool, timeout: float) -> None:
     """Delete GROUP and return its service to systemd.
 
@@ -57,6 +59,11 @@ def _service_names(handback: Handback) -> str:
 
 def _print_plan(plan: UnprotectPlan) -> None:
     handback = plan.handback
+    if plan.undo is not None:
+        print_message(
+            msg("unprotect.plan_undo", "The unfinished installation of {group} will be undone.", group=handback.group)
+        )
+        return
     print_message(
         msg(
             "unprotect.plan_group",

@@ -1,0 +1,77 @@
+"""The records of multi-step commands that have begun and not finished, which the cluster's status keeps."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.placement_records import Phase
+from hasys.v1 import objects_pb2 as pb
+
+NAME_PREFIX = "unfinished-"
+"""Distinguishes the name of a record from that of an operation."""
+HEARTBEAT_SECONDS = 2.0
+"""The interval at which a running command repeats its record."""
+SILENCE_SECONDS = 10.0
+"""The time without a heartbeat after which a command counts as interrupted."""
+
+
+def is_obsolete(record: pb.UnfinishedCommand, group: pb.Group | None) -> bool:
+    """Return whether the group has returned without the remedy, which could now discard new data."""
+    if (
+        not record.interrupted
+        or group is None
+        or group.status.assignment.stopped
+        or group.metadata.HasField("deleting")
+    ):
+        return False
+    is_running = group.status.phase in (Phase.RUNNING, Phase.DEGRADED)
+    return record.expiry == record.GroupStarted or (record.expiry == record.GroupRunning and is_running)
+
+
+def records_to_show(cluster: pb.Cluster, get_group: Callable[[str], pb.Group | None]) -> Iterator[pb.UnfinishedCommand]:
+    """Yield the records for ``hasys status``."""
+    for record in cluster.status.unfinished_commands:
+        if not is_obsolete(record, get_group(record.group)):
+            shown = pb.UnfinishedCommand()
+            shown.CopyFrom(record)
+            shown.undo = ""
+            yield shown
+
+
+def describe_in_progress(record: pb.UnfinishedCommand) -> str:
+    return msg(
+        "unfinished_command.in_progress", "'{command}' is running on {host}", command=record.command, host=record.host
+    )
+
+
+def describe_record(record: pb.UnfinishedCommand, *, has_quorum: bool) -> str:
+    """Return the state of a command, and its remedy on a line of its own unless the command is known to run."""
+    if not has_quorum:  # Only a leader notices an interruption.
+        text = msg(
+            "unfinished_command.no_quorum",
+            "'{command}' on {host} has not finished; if it is still listed when the cluster has a quorum, run:",
+            command=record.command,
+            host=record.host,
+        )
+    elif record.interrupted:
+        text = (
+            msg(
+                "unfinished_command.interrupted",
+                "'{command}' on {host} did not finish. If you have repaired this by hand, run 'hasys cancel {name}'.",
+                command=record.command,
+                host=record.host,
+                name=record.name,
+            )
+            + " "
+            + (
+                msg("unfinished_command.run", "Otherwise run:")
+                if record.group
+                else msg(
+                    "unfinished_command.run_on_host", "Otherwise run on {host}:", host=record.host
+                )  # It needs files.
+            )
+        )
+    else:
+        return describe_in_progress(record)
+    return concat(text, "\n  ", program_output(record.remedy))
