@@ -28,6 +28,7 @@ from statistics import median
 from bench.directories import MIB, sequential_write_rate, synced_write_rate
 from bench.failover import describe_host, format_table
 from hasys.directories import control_protocol
+from hasys.directories.paths import control_socket_path
 from hasys.lab.shell import run, until
 from hasys.model.in_sync_set import initial_set
 from tests import ROOT
@@ -120,7 +121,7 @@ class GuestNode(Node):
         self._guests.sh(
             self.name, f"modprobe fuse; mkdir -p /srv/hasys {RUN_DIR}; mount /dev/vdc /srv/hasys; mkdir -p {HASYS_PATH}"
         )
-        socket_path = control_protocol.control_socket_path(RUN_DIR, GROUP)
+        socket_path = control_socket_path(RUN_DIR, GROUP)
         for argv in (
             [sys.executable, "-m", "hasys.directories", "--run-dir", str(RUN_DIR), "--group", GROUP],
             [sys.executable, "-c", LISTENER_SCRIPT, str(RUN_DIR), self._address, str(REPLICATION_PORT)],

@@ -6,9 +6,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Resource
-from hasys.importing.result import ImportResult
+
+if TYPE_CHECKING:
+    from hasys.importing.result import ImportResult
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,8 @@ import socket
 import sys
 from pathlib import Path
 
-from hasys.directories.control_protocol import spare_socket_path
 from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.paths import spare_socket_path
 from hasys.directories.worker.process import Worker
 from hasys.util.files import ensure_private_directory
 

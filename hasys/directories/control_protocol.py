@@ -11,33 +11,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from pathlib import Path
 from typing import Any, TypeAlias
 
 from hasys.model.in_sync_set import Change, CopySet, ReplicaMetadata
 from hasys.util import dataclass_json
 
 MAX_LINE_BYTES = 1 << 20
-
-
-def control_socket_path(run_dir: Path, group: str) -> Path:
-    """Return the path at which a group's worker listens for the agent."""
-    return run_dir / "directories" / f"{group}.sock"
-
-
-def handoff_socket_path(run_dir: Path, group: str) -> Path:
-    """Return the path of the socket through which a directory worker is handed connections from other nodes.
-
-    Each datagram carries one connection.
-
-    See :mod:`hasys.directories.replication_listener`.
-    """
-    return run_dir / "directories" / f"{group}.door"
-
-
-def spare_socket_path(run_dir: Path, group: str) -> Path:
-    """Return the path at which the agent listens for a worker that was started with ``--spare``."""
-    return run_dir / "directories" / f"{group}.next"
 
 
 def greeting(group: str) -> bytes:

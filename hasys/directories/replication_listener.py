@@ -17,7 +17,7 @@ from pathlib import Path
 import anyio
 from anyio.abc import TaskGroup
 
-from hasys.directories.control_protocol import handoff_socket_path
+from hasys.directories.paths import handoff_socket_path
 
 _GREETING = re.compile(rb"hasys (directories|migration) 1 ([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)\n")
 """Matches the line that :func:`hasys.directories.control_protocol.greeting` produces, or that of a tunnel."""

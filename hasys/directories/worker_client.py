@@ -13,7 +13,8 @@ from pathlib import Path
 import anyio
 from anyio.abc import SocketStream
 
-from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, control_socket_path, encode_line
+from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, encode_line
+from hasys.directories.paths import control_socket_path
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
 from hasys.util.dataclass_json import DecodeError

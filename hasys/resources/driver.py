@@ -194,10 +194,17 @@ class Driver(ABC):
     """Whether :meth:`flush` does any work."""
     flush_timeout: ClassVar[float] = 10.0
     """The time in seconds that a graceful stop waits for :meth:`flush`."""
+    serves_file_system: ClassVar[bool] = False
+    """Whether a process of hasys serves the resource's mount, so that the mount dies with that process."""
 
     def __init__(self, context: DriverContext) -> None:
         self.context = context
         self._condition = ResourceCondition()
+
+    @property
+    def was_mounted(self) -> bool:
+        """Whether programs may have files open in a live or dead mount. See :attr:`serves_file_system`."""
+        return False
 
     @property
     def condition(self) -> ResourceCondition:

@@ -17,6 +17,7 @@ from unittest.mock import Mock
 import pytest
 
 from hasys.directories import control_protocol
+from hasys.directories.paths import control_socket_path, handoff_socket_path
 from hasys.directories.storage import incarnation, local_replica
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.drill import agent_messages
@@ -77,6 +78,6 @@ def test_golden_metadata_file_yields_newer_of_its_two_slots(tmp_path: Path) -> N
 
 
 def test_socket_paths_and_greeting_are_unchanged() -> None:
-    assert control_protocol.control_socket_path(Path("/run"), "shop") == Path("/run/directories/shop.sock")
-    assert control_protocol.handoff_socket_path(Path("/run"), "shop") == Path("/run/directories/shop.door")
+    assert control_socket_path(Path("/run"), "shop") == Path("/run/directories/shop.sock")
+    assert handoff_socket_path(Path("/run"), "shop") == Path("/run/directories/shop.door")
     assert control_protocol.greeting("shop") == b"hasys directories 1 shop\n"

@@ -18,12 +18,13 @@ from hasys.directories.fs.tree import Tree
 from hasys.directories.fs.virtual_root import VirtualRoot, root_id
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.kernel_support import check_kernel
+from hasys.directories.paths import METADATA_DIR
 from hasys.directories.protocol.environment_interfaces import LocalReplica
 from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.storage.incarnation import IncarnationTracker, birth_time, is_unique
-from hasys.directories.storage.metadata_file import METADATA_DIR, MetadataFile
+from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.spool_file import SpoolFile

@@ -23,7 +23,6 @@ from hasys.model.errors import Refused
 from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.util import dataclass_json
 
-METADATA_DIR = ".hasys"
 _NAME = "notes"
 _SLOT_BYTES = 32 * 1024
 """The metadata for an in-sync set of a hundred nodes takes about a third of a slot."""

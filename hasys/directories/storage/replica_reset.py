@@ -11,9 +11,10 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from hasys.directories.control_protocol import Settings
+from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage import standby_read_only_mount
 from hasys.directories.storage.local_replica import incarnation_tracker_for, marker_file
-from hasys.directories.storage.metadata_file import METADATA_DIR, read_stored_metadata
+from hasys.directories.storage.metadata_file import read_stored_metadata
 from hasys.model.coded_messages import msg
 from hasys.util.files import sync_directory
 from hasys.util.quarantine import Origin, Quarantine

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from hasys.directories.control_protocol import Settings
-from hasys.directories.storage.metadata_file import METADATA_DIR
+from hasys.directories.paths import METADATA_DIR
 from hasys.model.coded_messages import msg
 from hasys.util.quarantine import Origin, Quarantine
 

@@ -14,9 +14,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from hasys.directories.control_protocol import Directory
+from hasys.directories.paths import METADATA_DIR
 from hasys.directories.storage import bypassing_writer_detection, ctime_watermark, standby_read_only_mount
 from hasys.directories.storage.ctime_watermark import Heartbeat, Watermark
-from hasys.directories.storage.metadata_file import METADATA_DIR
 from hasys.directories.storage.offline_change_scan import IDLE_LAG_NS, Finding, compute_ctime_cutoff, inspect
 from hasys.model.errors import Refused
 from hasys.util.files import ensure_private_directory

@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from hasys.directories import control_protocol, native
-from hasys.directories.control_protocol import Role, Settings, State, ToWorker, control_socket_path, handoff_socket_path
+from hasys.directories.control_protocol import Role, Settings, State, ToWorker
 from hasys.directories.fuse.event_loop import EventLoop
+from hasys.directories.paths import control_socket_path, handoff_socket_path
 from hasys.directories.protocol.receiver import Receiver
 from hasys.directories.storage import resync_backup_quarantine_indexer, standby_read_only_mount
 from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS

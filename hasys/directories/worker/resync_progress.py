@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from hasys.directories.storage.metadata_file import METADATA_DIR
+from hasys.directories.paths import METADATA_DIR
 
 SMOOTHING_WEIGHT = 0.3
 """The weight of the newest sample in the moving average of the rate."""

@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 from datetime import datetime
 from pathlib import Path
 from subprocess import SubprocessError
+from typing import TYPE_CHECKING
 
 import anyio
 
@@ -17,9 +18,11 @@ from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import HasysError
 from hasys.reconciler.cluster.store_client import set_reported_prose
-from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.util.quarantine import NoSpace
 from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.resources.postgresql.replica import PostgresReplica
 
 
 async def restore_backup(

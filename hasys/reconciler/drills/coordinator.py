@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import anyio
 from anyio import to_thread
@@ -32,17 +33,18 @@ from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import set_reported_prose
 from hasys.reconciler.drills.backups import restore_backup
-from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaChangedDuringFreeze
+from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.drill_behavior import drill_obstacle
-from hasys.resources.postgresql import standby_backup_session
-from hasys.resources.postgresql.replica import PostgresReplica
-from hasys.resources.postgresql.standby_backup_session import BaseBackup
 from hasys.store.record_conversion import replica_record_of
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
+
+if TYPE_CHECKING:
+    from hasys.resources.postgresql.replica import PostgresReplica
+    from hasys.resources.postgresql.standby_backup_session import BaseBackup
 
 log = logging.getLogger(__name__)
 
@@ -370,7 +372,7 @@ class DrillCoordinator:
 
         No freeze is needed, because WAL replay repairs whatever changes during the copy.
         """
-        async with self._spawn("clone", paths, "--last", ",".join(standby_backup_session.COPY_LAST)) as process:
+        async with self._spawn("clone", paths, "--last", ",".join(database.COPY_LAST)) as process:
             run_pass = _make_clone_pass_runner(process)
             await run_pass()
             async with database.backup_mode(f"{paths[0]}/{CLONE_SUBDIR}") as age:

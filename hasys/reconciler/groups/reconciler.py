@@ -48,7 +48,6 @@ from hasys.reconciler.groups.teardown import GroupReleaser, detach_group
 from hasys.reconciler.network.connection_holds import GroupConnectionHold
 from hasys.reconciler.work_queue import FORGET
 from hasys.resources.driver import Driver, DriverContext, ResourceInstance, State, Supervision, TemporaryError
-from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
 from hasys.util.group_state_files import GroupState
 
 log = logging.getLogger(__name__)
@@ -183,7 +182,7 @@ class GroupReconciler:
 
     def _failed_directories(self) -> list[ResourceRunner]:
         failed = (runner for runner in self._runners.values() if runner.has_given_up and not runner.stopping)
-        return [runner for runner in failed if isinstance(runner.driver, ReplicatedDirectoryDriver)]
+        return [runner for runner in failed if runner.driver.serves_file_system]
 
     def _is_leaderless_retry_due(self) -> bool:
         """Return whether a directory has been failed for a while without a leader, which would order the retry."""
@@ -520,9 +519,7 @@ class GroupReconciler:
             failed = self._failed_directories()
         else:
             return
-        self._is_restarting |= any(
-            isinstance(runner.driver, ReplicatedDirectoryDriver) and runner.driver.was_mounted for runner in failed
-        )
+        self._is_restarting |= any(runner.driver.was_mounted for runner in failed)
         for runner in failed:
             if self._is_restarting:
                 runner.driver.set_state(

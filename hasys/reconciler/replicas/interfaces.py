@@ -5,6 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from hasys.model.errors import Refused
+
+
+class ReplicaChangedDuringFreeze(Refused):
+    """The replica changed during the freeze, so the clone may be inconsistent."""
+
 
 class ReplicaManager(Protocol):
     """Manages all replicas of one kind on this node."""

@@ -17,8 +17,6 @@ from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
-COPY_LAST = ("global/pg_control", "pg_wal")
-"""The paths that are copied last, in this order: the control file, then the WAL up to the position that it names."""
 CHECKPOINT_TIMEOUT_SECONDS = 3600.0
 """The timeout for the checkpoint of a backup."""
 _PG_BACKUP_START_VERSION = 15
@@ -27,6 +25,9 @@ _PG_BACKUP_START_VERSION = 15
 
 class BaseBackup:
     """The base backup interface of one replica."""
+
+    COPY_LAST = ("global/pg_control", "pg_wal")
+    """The paths that are copied last, in this order: the control file, then the WAL up to the position in it."""
 
     def __init__(self, cluster: PostgresCluster, get_status: Callable[[], ReplicaStatus]) -> None:
         self.cluster = cluster

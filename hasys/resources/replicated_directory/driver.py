@@ -39,6 +39,7 @@ class ReplicatedDirectoryDriver(Driver):
 
     supports_flush = True
     flush_timeout = 2.0
+    serves_file_system = True
 
     def __init__(
         self, context: DriverContext, spec: pb.ReplicatedDirectorySpec, paths: ServicePaths, worker: WorkerHandle
@@ -52,7 +53,6 @@ class ReplicatedDirectoryDriver(Driver):
 
     @property
     def was_mounted(self) -> bool:
-        """Whether programs may have files open in a live or dead mount of this directory."""
         return self._has_run or self._worker.is_serving(self._path)
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:

@@ -18,6 +18,7 @@ from anyio.from_thread import start_blocking_portal
 
 from hasys.directories import control_protocol, native
 from hasys.directories.fuse.event_loop import EventLoop
+from hasys.directories.paths import handoff_socket_path
 from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.messages import Alive, Ping
 from hasys.directories.protocol.wire import pack
@@ -43,7 +44,7 @@ class FakeWorker:
     def __init__(self, directory: Path, authority: ClusterCa) -> None:
         (directory / "directories").mkdir()
         self.settings = make_settings(issue(authority, directory / "n2", "n2"))
-        self.handoff = bind_private_socket(control_protocol.handoff_socket_path(directory, "shop"), socket.SOCK_DGRAM)
+        self.handoff = bind_private_socket(handoff_socket_path(directory, "shop"), socket.SOCK_DGRAM)
         self.handoff.setblocking(True)
         self.handoff.settimeout(10)
         self.port = free_port()

@@ -24,6 +24,7 @@ from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from hasys.directories import control_protocol
 from hasys.directories.fuse import mount
+from hasys.directories.paths import control_socket_path
 from hasys.directories.replication_listener import ReplicationListener
 from hasys.directories.storage import standby_read_only_mount
 from hasys.model.errors import Refused
@@ -148,7 +149,7 @@ class Node:
         self.state = control_protocol.State("")
         self.disconnect_agent()
         sock = socket.socket(socket.AF_UNIX)
-        path = str(control_protocol.control_socket_path(self.run_dir, GROUP))
+        path = str(control_socket_path(self.run_dir, GROUP))
         wait_until(lambda: _try_connect(sock, path), f"the worker of {self.name} listens")
         self._socket = sock
         threading.Thread(target=self._listen, args=(sock,), daemon=True).start()

@@ -12,6 +12,7 @@ import pytest
 from hasys.directories.control_protocol import Role, State
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.reconciler.replicas.directory import message_conversion
+from hasys.reconciler.replicas.sites import find_async_nodes
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import has_message
@@ -60,12 +61,10 @@ def two_sites(level: int = 14, **takeover: Any) -> Any:
 
 @proves("A25")
 def test_a25_remote_replica_is_asynchronous_unless_takeover_is_automatic() -> None:
-    assert message_conversion.find_async_nodes("n1", two_sites(), "shop") == {"dr1"}
-    assert message_conversion.find_async_nodes("dr1", two_sites(), "shop") == {"n1", "n2"}
-    assert message_conversion.find_async_nodes("n1", two_sites(takeover=pb.GroupNode.Auto), "shop") == set()
-    assert message_conversion.find_async_nodes("n1", two_sites(level=13), "shop") == set(), (
-        "an older worker does not know rounds"
-    )
+    assert find_async_nodes("n1", two_sites(), "shop") == {"dr1"}
+    assert find_async_nodes("dr1", two_sites(), "shop") == {"n1", "n2"}
+    assert find_async_nodes("n1", two_sites(takeover=pb.GroupNode.Auto), "shop") == set()
+    assert find_async_nodes("n1", two_sites(level=13), "shop") == set(), "an older worker does not know rounds"
 
 
 @proves("A25")

@@ -20,6 +20,7 @@ from hasys.model.in_sync_set import Add, Begin, CopySet, Drop, GiveBack, Report,
 from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import StoreClient, set_reported_prose
+from hasys.reconciler.replicas.sites import find_async_nodes
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.postgresql.interfaces import ReplicaState as DatabaseState
@@ -176,29 +177,6 @@ def can_be_primary(node: str, local_node: str, cache: ObjectCache, name: str) ->
         return True
     status = cache.groups[name].status
     return node in (status.assignment.node, status.directories.writer)
-
-
-def find_async_nodes(local_node: str, cache: ObjectCache, name: str) -> frozenset[str]:
-    """Return the nodes of a group whose replicas are asynchronous, as seen from ``local_node``.
-
-    These are the nodes at other sites, except those to which the group may fail over automatically. Writes do not wait
-    for them.
-    """
-    group = cache.groups.get(name)
-    if group is None or cache.level < cluster_level.ASYNC_REPLICATION or local_node not in cache.nodes:
-        return frozenset()
-    site, auto = cache.nodes[local_node].spec.site, pb.GroupNode.Auto
-    automatic = {
-        candidate.name
-        for candidate in group.spec.nodes
-        if candidate.HasField("takeover") and candidate.takeover == auto
-    }
-    manual = {
-        candidate.name
-        for candidate in group.spec.nodes
-        if candidate.name in cache.nodes and candidate.name not in automatic
-    }
-    return frozenset(node for node in manual if cache.nodes[node].spec.site != site)
 
 
 def find_final_batch_target(local_node: str, cache: ObjectCache, name: str) -> str:

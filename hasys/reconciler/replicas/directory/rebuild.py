@@ -14,6 +14,7 @@ from hasys.model.replica_rebuild import no_other_primary_message
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.worker_supervisor import WorkerSupervisor
+from hasys.reconciler.replicas.sites import find_async_nodes
 
 POLL_SECONDS = 0.2
 """The interval between checks whether the resync has ended."""
@@ -55,5 +56,5 @@ def _is_complete(context: DirectoryContext, worker: WorkerSupervisor) -> bool:
     if state is None or state.notes is None or state.notes.joining or not state.notes.line or group is None:
         return False
     primary = group.status.directories.writer
-    is_remote = primary in message_conversion.find_async_nodes(context.local.node, context.cache, worker.group)
+    is_remote = primary in find_async_nodes(context.local.node, context.cache, worker.group)
     return is_remote or group.status.directories.members.get(context.local.node) == state.life

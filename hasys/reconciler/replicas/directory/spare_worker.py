@@ -14,7 +14,7 @@ import anyio
 from anyio import to_thread
 from anyio.abc import SocketListener, SocketStream
 
-from hasys.directories.control_protocol import spare_socket_path
+from hasys.directories.paths import spare_socket_path
 from hasys.directories.worker_client import WorkerGone, worker_command
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError

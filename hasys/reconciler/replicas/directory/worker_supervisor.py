@@ -35,6 +35,7 @@ from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.spare_worker import SpareWorker
 from hasys.reconciler.replicas.directory.store_requests import StoreRequestHandler
+from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.resources.application.cgroup import REPLICAS_DIR, Cgroup
 from hasys.resources.application.output_files import pipe_path
 from hasys.resources.application.process import CommandSpec, start
@@ -128,10 +129,6 @@ class ReplicaVerification:
     def result(self) -> tuple[bool, str]:
         """Return whether all replicas are identical, and a report that lists the differences first."""
         return not self._different, "\n".join((*self._different, *self._same))
-
-
-class ReplicaChangedDuringFreeze(Refused):
-    """The replica changed during the freeze, so the clone may be inconsistent."""
 
 
 class ReplicaFreezer:

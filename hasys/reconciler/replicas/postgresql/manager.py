@@ -34,11 +34,11 @@ from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import StoreClient, set_reported_prose
 from hasys.reconciler.groups.fence_plan_builder import ref_of
-from hasys.reconciler.replicas.directory.message_conversion import find_async_nodes
 from hasys.reconciler.replicas.postgresql.major_upgrade import MajorUpgradeSteps
 from hasys.reconciler.replicas.postgresql.patroni_checks import PatroniChecksSupervisor
 from hasys.reconciler.replicas.postgresql.two_node_record_keeper import TwoNodeContext, TwoNodeRecordKeeper
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
+from hasys.reconciler.replicas.sites import find_async_nodes
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, HUNG_AFTER_SECONDS, REPLICAS_DIR, Cgroup
 from hasys.resources.application.output_files import OutputFiles

@@ -12,7 +12,7 @@ from typing import Any
 import anyio
 import pytest
 
-from hasys.directories.control_protocol import control_socket_path
+from hasys.directories.paths import control_socket_path
 from hasys.reconciler.replicas.directory import spare_worker
 from hasys.reconciler.replicas.directory.spare_worker import SpareWorker
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path

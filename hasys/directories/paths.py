@@ -1,0 +1,27 @@
+"""The paths that a directory worker shares with other processes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+METADATA_DIR = ".hasys"
+
+
+def control_socket_path(run_dir: Path, group: str) -> Path:
+    """Return the path at which a group's worker listens for the agent."""
+    return run_dir / "directories" / f"{group}.sock"
+
+
+def handoff_socket_path(run_dir: Path, group: str) -> Path:
+    """Return the path of the socket through which a directory worker is handed connections from other nodes.
+
+    Each datagram carries one connection.
+
+    See :mod:`hasys.directories.replication_listener`.
+    """
+    return run_dir / "directories" / f"{group}.door"
+
+
+def spare_socket_path(run_dir: Path, group: str) -> Path:
+    """Return the path at which the agent listens for a worker that was started with ``--spare``."""
+    return run_dir / "directories" / f"{group}.next"
