@@ -33,6 +33,7 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.drill_behavior import create_drill_driver
 from hasys.resources.driver import DriverContext, ResourceCondition, ResourceInstance, State
+from hasys.resources.registry import implementation_of
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.v1 import monitors_pb2 as mpb
@@ -138,6 +139,7 @@ async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Objec
     for member in map(kinds.unwrap_resource, all_objects):
         if member is not None:
             resources[member.metadata.group][member.metadata.name] = member
+            implementation_of(member)  # The import must not count toward the duration.
     _add_loopback_addresses(resources, node)
     base, outputs, records, all_up = (
         node_cgroup_path("drill"),

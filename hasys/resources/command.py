@@ -33,12 +33,15 @@ from hasys.resources.application.script_runner import ScriptResult
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.application.service_restart_supervisor import command_fingerprint
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
-from hasys.resources.kind_registration import Implementation
+from hasys.resources.kind_registration import Implementation, ServiceKey
 from hasys.resources.role_scripts import RoleScripts
 from hasys.v1 import objects_pb2
 
 if TYPE_CHECKING:
     from hasys.resources.registry import DriverFactory
+
+GET_ROLE_SCRIPTS: ServiceKey[Callable[[objects_pb2.CommandStep], RoleScripts]] = ServiceKey()
+"""Returns this node's runner for the scripts of a Command that has ``standby``."""
 
 
 class CommandDriver(Driver):
@@ -162,8 +165,8 @@ class CommandDriver(Driver):
 
 def _create_driver(resource: objects_pb2.CommandStep, context: DriverContext, factory: DriverFactory) -> Driver:
     paths = factory.build_service_paths(context)
-    if resource.spec.HasField("standby") and factory.get_role_scripts is not None:
-        return CommandDriver(context, resource.spec, paths, partial(factory.get_role_scripts, resource))
+    if resource.spec.HasField("standby"):
+        return CommandDriver(context, resource.spec, paths, partial(factory.services[GET_ROLE_SCRIPTS], resource))
     return CommandDriver(context, resource.spec, paths)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Generic
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 import anyio
 
@@ -23,6 +23,29 @@ SWITCHOVER_HINT = msg(
     "resource.test_with_switchover", "to test it for real, run 'hasys switchover' during off-peak hours"
 )
 """The advice that ends the reason why a group cannot be drilled."""
+
+_Service = TypeVar("_Service")
+
+
+class ServiceKey(Generic[_Service]):
+    """Identifies a service that a kind needs once on each node. :mod:`hasys.reconciler.kinds` provides it."""
+
+
+class NodeServices:
+    """The services of the kinds that this node has loaded."""
+
+    def __init__(self) -> None:
+        self._services: dict[ServiceKey[Any], object] = {}
+
+    def __setitem__(self, key: ServiceKey[_Service], service: _Service) -> None:
+        self._services[key] = service
+
+    def __getitem__(self, key: ServiceKey[_Service]) -> _Service:
+        return cast(_Service, self._services[key])
+
+    def get(self, key: ServiceKey[_Service]) -> _Service | None:
+        """Return the service, or None if its kind is not loaded."""
+        return self[key] if key in self._services else None
 
 
 @dataclass(frozen=True, slots=True)

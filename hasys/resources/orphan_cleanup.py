@@ -18,7 +18,7 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import MountTarget, TemporaryError
 from hasys.resources.load_balancer import driver as load_balancer
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
-from hasys.resources.ocf.pending_stops import request_stops
+from hasys.resources.ocf.stop_requests import request_stops
 from hasys.resources.systemd_unit.driver import clean_up_after_fence
 from hasys.resources.systemd_unit.drop_in_removal import remove_unused_drop_ins
 from hasys.resources.systemd_unit.systemctl import Systemctl

@@ -7,31 +7,26 @@ data replicas by the store's replica record.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from hasys.api.schema.kinds import Resource
 from hasys.model.coded_messages import concat, join_texts
-from hasys.resources.kind_registration import PreflightContext
-from hasys.resources.ocf.standby_probe import StandbyProber
+from hasys.resources.kind_registration import NodeServices, PreflightContext
 from hasys.resources.registry import implementation_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
-from hasys.resources.virtual_ip.bgp_status import BgpStatus
 from hasys.resources.volume.mounts import MountManager
 from hasys.v1 import objects_pb2 as pb
 
 
 @dataclass(frozen=True, slots=True)
 class Preflight:
-    """The preflight checks of one node. ``conflict`` returns why an address cannot be a virtual IP here, or ""."""
+    """The preflight checks of one node."""
 
     node: str
     mounts: MountManager
     systemctl: Systemctl
-    conflict: Callable[[pb.VirtualIP], str]
-    bgp: BgpStatus | None = None
-    lacks_egress_hook: Callable[[], bool] = lambda: False
-    ocf: StandbyProber | None = None
+    services: NodeServices
 
     async def check_group(self, resources: Mapping[str, Resource], mount_points: Collection[str]) -> str:
         """Return what the group's required resources lack on this node and how to fix it, or "".

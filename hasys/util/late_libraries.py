@@ -1,9 +1,9 @@
 """The large libraries that the agent imports only on nodes that need them.
 
-A package upgrade replaces files under a running process, so a process never imports code of hasys after its start: the
-new code would call the old. These libraries are safe to import late. None of them calls hasys, no other library of the
-agent imports them, and hasys uses only their public interfaces. An import can still fail while an upgrade is replacing
-the files of the library or of Python.
+A package upgrade replaces files under a running process, so a late import of hasys's own code needs
+:mod:`hasys.util.source_snapshot`. These libraries are safe without it. None of them calls hasys, no other library of
+the agent imports them, and hasys uses only their public interfaces. An import can still fail while an upgrade is
+replacing the files of the library or of Python.
 """
 
 from __future__ import annotations

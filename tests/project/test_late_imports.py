@@ -1,4 +1,7 @@
-"""Check that long-running processes import nothing after startup, because an upgrade may replace their files."""
+"""Check that long-running processes have no import in a function, because an upgrade may replace their files.
+
+tests/integration/node/test_process_imports.py covers the kinds that the agent loads from its snapshot of the source.
+"""
 
 from __future__ import annotations
 

@@ -173,9 +173,11 @@ def preload() -> None:
     import hasys.node.certificates.pki
     import hasys.node.certificates.renewal
     import hasys.node.supervision.supervisor
+    import hasys.reconciler.kind_loader
     import hasys.reconciler.main
-    import hasys.store.main  # noqa: F401
+    import hasys.store.main
 
+    hasys.reconciler.kind_loader.import_all_kinds()
     gc.collect()
     gc.freeze()  # The children share these pages.
 

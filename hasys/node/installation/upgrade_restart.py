@@ -60,7 +60,9 @@ _POLL_SECONDS = 1.0
 _REQUIRED_HEALTHY_CHECKS = 2
 """The number of consecutive healthy checks. The first may run before the cluster has noticed the previous step."""
 _REQUEST_TIMEOUT_SECONDS = 3.0
-_IMPORT_CHECK_SCRIPT = "import hasys.store.main, hasys.guard.main, hasys.reconciler.main"
+_IMPORT_CHECK_SCRIPT = (
+    "import hasys.store.main, hasys.guard.main, hasys.reconciler.main; hasys.reconciler.kind_loader.import_all_kinds()"
+)
 """Imports what the processes need to start. It runs before anything is stopped, which also warms the page cache."""
 _GUARD_IMPORT_SCRIPT = (
     "import sys; sys.argv[1:] = ['guard', 'run']; import hasys.__main__, hasys.node.process_entry, hasys.guard.main"

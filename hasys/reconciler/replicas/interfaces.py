@@ -2,17 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING
 
+from hasys.model.database_request import DatabaseRequest
 from hasys.model.errors import Refused
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.resources.kind_registration import ServiceKey
+from hasys.resources.postgresql.interfaces import ReplicaStatus
+
+if TYPE_CHECKING:
+    from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
+    from hasys.reconciler.replicas.postgresql.manager import PostgresReplicaManager
+
+
+DATABASE_REPLICAS: ServiceKey[PostgresReplicaManager] = ServiceKey()
+DATABASE_REQUESTS: ServiceKey[Callable[[DatabaseRequest], Awaitable[str]]] = ServiceKey()
+DIRECTORY_REPLICAS: ServiceKey[DirectoryReplicaManager] = ServiceKey()
 
 
 class ReplicaChangedDuringFreeze(Refused):
     """The replica changed during the freeze, so the clone may be inconsistent."""
 
 
-class ReplicaManager(Protocol):
+class ReplicaManager:
     """Manages all replicas of one kind on this node."""
 
     def reconcile_standby(self, group: str) -> None:
@@ -24,21 +37,64 @@ class ReplicaManager(Protocol):
     async def suspend(self, group: str) -> None:
         """Stop supervising a group's replicas, so that they are not restarted while the group is killed here."""
 
+    def resume_tracking_replicas(self, previous: ObjectCache) -> set[str]:
+        """Track the replicas of the previous agent, whose objects ``previous`` holds, and return their groups."""
+        return set()
 
-class CompositeReplicaManager:
-    """Forwards each :class:`ReplicaManager` call to the managers of all kinds of replicas."""
+    def status_of(self, group: str, name: str) -> ReplicaStatus | None:
+        """Return the status of a resource's replica for monitors, or None if this node has none."""
+        return None
 
-    def __init__(self, managers: Sequence[ReplicaManager]) -> None:
-        self._managers = managers
+    def can_take_over(self, group: str) -> bool:
+        """Return whether this node of a two-node cluster has all the data of the group."""
+        return True
+
+    def is_known_to_store(self, group: str) -> bool:
+        """Return whether the store has every change that this node has made to the records of the group."""
+        return True
+
+    def is_switching_version(self, group: str) -> bool:
+        """Return whether a primary of the group is down here for a major upgrade."""
+        return False
+
+    def on_policy_change(self) -> None:
+        """Follow a change of the cluster's two-node policy."""
+
+
+class CompositeReplicaManager(ReplicaManager):
+    """Forwards each call to the managers of the kinds that this node has loaded."""
+
+    def __init__(self) -> None:
+        self.managers: list[ReplicaManager] = []
 
     def reconcile_standby(self, group: str) -> None:
-        for manager in self._managers:
+        for manager in self.managers:
             manager.reconcile_standby(group)
 
     def reconcile_active(self, group: str) -> None:
-        for manager in self._managers:
+        for manager in self.managers:
             manager.reconcile_active(group)
 
     async def suspend(self, group: str) -> None:
-        for manager in self._managers:
+        for manager in self.managers:
             await manager.suspend(group)
+
+    def resume_tracking_replicas(self, previous: ObjectCache) -> set[str]:
+        return {group for manager in self.managers for group in manager.resume_tracking_replicas(previous)}
+
+    def status_of(self, group: str, name: str) -> ReplicaStatus | None:
+        return next(filter(None, (manager.status_of(group, name) for manager in self.managers)), None)
+
+    def can_take_over(self, group: str) -> bool:
+        answers = [manager.can_take_over(group) for manager in self.managers]  # The question may start a replica.
+        return all(answers)
+
+    def is_known_to_store(self, group: str) -> bool:
+        return all(manager.is_known_to_store(group) for manager in self.managers)
+
+    def is_switching_version(self, group: str) -> bool:
+        return any(manager.is_switching_version(group) for manager in self.managers)
+
+    def on_policy_change(self) -> None:
+        for manager in self.managers:
+            manager.on_policy_change()

@@ -16,6 +16,7 @@ from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import StoreClient, set_reported_prose
 from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.groups.supervision import is_in_maintenance
+from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -63,7 +64,7 @@ def _is_pinned(group: pb.Group) -> bool:
     return group.status.paused or bool(group.status.maintenance) or (phase is not None and not phase.is_managed)
 
 
-class PromotableInstanceManager:
+class PromotableInstanceManager(ReplicaManager):
     """Manages all instances of promotable resources on this node."""
 
     def __init__(
@@ -96,7 +97,7 @@ class PromotableInstanceManager:
         self._removed: dict[Ref, Instance] = {}
         """The instances that are being stopped for good."""
 
-    def resume_tracking_instances(self) -> set[str]:
+    def resume_tracking_replicas(self, previous: ObjectCache) -> set[str]:
         """Track the instances that an earlier agent started, and return their groups. Some may have been deleted."""
         for raw in self._services.records.read_group_records(RECORD_GROUP):
             record = parse_local_record(raw)

@@ -5,20 +5,21 @@ from __future__ import annotations
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.replica_rebuild import RebuildRequest
-from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
-from hasys.reconciler.replicas.postgresql.manager import PostgresReplicaManager
+from hasys.reconciler.replicas.interfaces import DATABASE_REPLICAS, DIRECTORY_REPLICAS
+from hasys.resources.kind_registration import NodeServices
 
 
-async def rebuild_replicas(
-    request: RebuildRequest, node: str, databases: PostgresReplicaManager, directories: DirectoryReplicaManager
-) -> None:
+async def rebuild_replicas(request: RebuildRequest, node: str, services: NodeServices) -> None:
     """Rebuild the requested replicas one after another, and return when all are complete. Raises ``HasysError``."""
-    replicas = [replica for replica in databases.replicas_of(request.group) if replica.ref.name in request.databases]
-    if len(replicas) < len(request.databases) or (request.directories and not directories.has_replica(request.group)):
+    databases, directories = services.get(DATABASE_REPLICAS), services.get(DIRECTORY_REPLICAS)
+    present = databases.replicas_of(request.group) if databases else ()
+    replicas = [replica for replica in present if replica.ref.name in request.databases]
+    has_directories = directories is not None and directories.has_replica(request.group)
+    if len(replicas) < len(request.databases) or (request.directories and not has_directories):
         raise Refused(
             msg("replica_rebuild.no_replica", "{node} has no such replica of {group}", node=node, group=request.group)
         )
     if request.directories:
-        await directories.rebuild_replica(request.group)
+        await services[DIRECTORY_REPLICAS].rebuild_replica(request.group)
     for replica in replicas:
         await replica.rebuild()

@@ -6,13 +6,17 @@ from hasys.api.schema.kinds import application, database
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model.coded_messages import msg
 from hasys.resources.application.driver import create_application_driver, create_database_driver
+from hasys.resources.application.migration import MigrationTunnels
 from hasys.resources.application.preflight import explain_cannot_start
 from hasys.resources.kind_registration import (
     SWITCHOVER_HINT,
     Implementation,
     PreflightContext,
+    ServiceKey,
 )
 from hasys.v1 import objects_pb2 as pb
+
+TUNNELS: ServiceKey[MigrationTunnels] = ServiceKey()
 
 
 async def _preflight_application(resource: pb.Application, context: PreflightContext) -> str:
@@ -60,7 +64,7 @@ def _explain_not_drillable(resource: pb.Application | pb.Database) -> str:
 APPLICATION = Implementation(
     kind=application.KIND,
     create_driver=lambda resource, context, factory: create_application_driver(
-        context, resource.spec, factory.build_service_paths(context, resource.spec.runs_in), factory.migration_tunnels
+        context, resource.spec, factory.build_service_paths(context, resource.spec.runs_in), factory.services[TUNNELS]
     ),
     preflight=_preflight_application,
     requirements=_application_requirements,

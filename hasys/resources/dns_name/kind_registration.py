@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Callable
 
 from hasys.api.schema.kinds import dns_name
-from hasys.resources.dns_name.driver import DnsNameDriver, preflight_error
+from hasys.resources.dns_name.driver import DnsNameDriver, DnsTarget, preflight_error
 from hasys.resources.kind_registration import (
     Implementation,
+    ServiceKey,
 )
+from hasys.v1 import objects_pb2 as pb
+
+FIND_TARGET: ServiceKey[Callable[[pb.DnsName], DnsTarget]] = ServiceKey()
+"""Returns the addresses that a name should resolve to while its group runs here."""
 
 DNS_NAME = Implementation(
     kind=dns_name.KIND,
@@ -16,7 +22,7 @@ DNS_NAME = Implementation(
         context,
         resource.spec,
         factory.build_service_paths(context),
-        functools.partial(factory.get_dns_target, resource),
+        functools.partial(factory.services[FIND_TARGET], resource),
     ),
     preflight=lambda resource, context: preflight_error(resource.spec),
 )

@@ -3,25 +3,30 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import load_balancer
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.kind_registration import (
     Implementation,
+    ServiceKey,
 )
-from hasys.resources.load_balancer.driver import LoadBalancerDriver
-from hasys.resources.load_balancer.ipvs import KernelIpvs
+from hasys.resources.load_balancer.driver import LoadBalancerDriver, ServerCheck
+from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
     from hasys.resources.registry import DriverFactory
 
+IPVS: ServiceKey[Ipvs] = ServiceKey()
+CREATE_SERVER_CHECK: ServiceKey[Callable[[pb.LoadBalancer, pb.RealServer], ServerCheck]] = ServiceKey()
+
 
 def _create_driver(resource: pb.LoadBalancer, context: DriverContext, factory: DriverFactory) -> Driver:
-    create_check = functools.partial(factory.create_server_check, resource)
+    create_check = functools.partial(factory.services[CREATE_SERVER_CHECK], resource)
     return LoadBalancerDriver(
-        context, resource.spec, factory.ipvs, create_check, factory.records, resource.status.servers
+        context, resource.spec, factory.services[IPVS], create_check, factory.records, resource.status.servers
     )
 
 

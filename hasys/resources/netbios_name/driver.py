@@ -14,11 +14,14 @@ from hasys.api.schema.kinds.netbios_name import KIND
 from hasys.model.coded_messages import join_texts, msg
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
-from hasys.resources.kind_registration import Implementation
+from hasys.resources.kind_registration import Implementation, ServiceKey
 from hasys.resources.netbios_name import client
 from hasys.resources.netbios_name.client import NetbiosError
 from hasys.resources.netbios_name.responder import NameAddress, Responder
 from hasys.v1 import objects_pb2 as pb
+
+FIND_ADDRESS: ServiceKey[Callable[[pb.NetbiosName], NameAddress | None]] = ServiceKey()
+"""Returns the virtual IP to which a name resolves on this node, or None if there is none."""
 
 CHECK_SECONDS = 30.0
 """The interval between renewals at a WINS server, and between checks for another owner on the local network."""
@@ -161,6 +164,6 @@ def _interface_index(target: NameAddress | None) -> int:
 NETBIOS_NAME = Implementation(
     kind=KIND,
     create_driver=lambda resource, context, factory: NetbiosNameDriver(
-        context, resource.spec, factory.build_service_paths(context), lambda: factory.get_netbios_address(resource)
+        context, resource.spec, factory.build_service_paths(context), lambda: factory.services[FIND_ADDRESS](resource)
     ),
 )

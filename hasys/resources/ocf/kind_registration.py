@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -10,13 +11,25 @@ from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model.coded_messages import msg
 from hasys.ocf.agents import agent_path
 from hasys.resources.driver import Driver, DriverContext
-from hasys.resources.kind_registration import SWITCHOVER_HINT, DrillSandbox, Implementation, PreflightContext
+from hasys.resources.kind_registration import (
+    SWITCHOVER_HINT,
+    DrillSandbox,
+    Implementation,
+    PreflightContext,
+    ServiceKey,
+)
 from hasys.resources.ocf.driver import create_ocf_driver
+from hasys.resources.ocf.standby_probe import StandbyProber
 from hasys.resources.ocf_promotable.driver import PromotableDriver
+from hasys.resources.ocf_promotable.instance import Instance
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
     from hasys.resources.registry import DriverFactory
+
+GET_INSTANCE: ServiceKey[Callable[[pb.OcfResource], Instance]] = ServiceKey()
+"""Returns this node's instance of a promotable resource."""
+STANDBY_PROBER: ServiceKey[StandbyProber] = ServiceKey()
 
 _DEFAULT_PROGRAMS = {
     "ocf:heartbeat:apache": ("/usr/sbin/apache2", "/usr/sbin/httpd"),
@@ -31,14 +44,13 @@ _PROGRAM_PARAMETERS = ("bin", "binary", "binfile", "httpd", "pgctl")
 
 def _create_driver(resource: pb.OcfResource, context: DriverContext, factory: DriverFactory) -> Driver:
     if resource.spec.promotable:
-        assert factory.get_instance is not None
         paths = factory.build_service_paths(context)
-        return PromotableDriver(context, resource.spec, paths, factory.get_instance(resource))
+        return PromotableDriver(context, resource.spec, paths, factory.services[GET_INSTANCE](resource))
     return create_ocf_driver(context, resource, factory.build_service_paths(context))
 
 
 async def _preflight(resource: pb.OcfResource, context: PreflightContext) -> str:
-    return await context.host.ocf.check(resource, context) if context.host.ocf else ""
+    return await context.host.services[STANDBY_PROBER].check(resource, context)
 
 
 def _requirements(resource: pb.OcfResource) -> Requirements:

@@ -15,7 +15,8 @@ import anyio
 from anyio import to_thread
 
 from hasys.resources.adoption_records import RuntimeRecords
-from hasys.resources.ocf.pending_stops import IDLE_POLL_SECONDS, list_markers
+from hasys.resources.ocf.pending_stops import IDLE_POLL_SECONDS
+from hasys.resources.ocf.stop_requests import list_markers
 from hasys.util.files import replace_file
 
 log = logging.getLogger(__name__)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from pathlib import Path
 
 import anyio
@@ -24,6 +24,7 @@ from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import ResourceInstance, TemporaryError
 from hasys.resources.ocf.actions import ActionRunner
 from hasys.resources.ocf.instance_record import InstanceRecord, stop_instance
+from hasys.resources.ocf.stop_requests import DIRECTORY, list_markers
 from hasys.util import stop_markers
 from hasys.util.files import replace_file
 
@@ -33,15 +34,13 @@ POLL_SECONDS, IDLE_POLL_SECONDS = 0.1, 1.0
 """The intervals between searches for requests, with and without any marker on this node."""
 MAX_RETRY_SECONDS = 10.0
 """The longest delay before a failed stop is repeated."""
-_DIRECTORY = "ocf.stops"
-"""The directory of the markers among the runtime records. No group can have this name."""
 
 
 class StopMarker:
     """The marker of one resource."""
 
     def __init__(self, records: RuntimeRecords, group: str, name: str) -> None:
-        self.path = records.directory / _DIRECTORY / group / name
+        self.path = records.directory / DIRECTORY / group / name
         self.request_path = Path(f"{self.path}{stop_markers.REQUEST_SUFFIX}")
         self._boot_id = records.boot_id
 
@@ -72,11 +71,6 @@ class StopMarker:
         self.path.unlink(missing_ok=True)
 
 
-def list_markers(records: RuntimeRecords) -> list[Path]:
-    """Return the markers and the stop requests of this node. Each is in a directory with the name of its group."""
-    return list((records.directory / _DIRECTORY).glob("*/*"))
-
-
 def suggest_manual_stop(error: HasysError, marker: Path) -> str:
     """Return the error of a stop, followed by the way out if the stop can never succeed."""
     return msg(
@@ -85,13 +79,6 @@ def suggest_manual_stop(error: HasysError, marker: Path) -> str:
         cause=error,
         path=marker,
     )
-
-
-def request_stops(records: RuntimeRecords, group: str, *, keep: Container[str] = ()) -> None:
-    """Request the stop of every resource of the group that has a marker, except for those named in ``keep``."""
-    for path in (records.directory / _DIRECTORY / group).glob("*"):
-        if not path.suffix and path.name not in keep:
-            stop_markers.request_stop(str(path))
 
 
 class _DetachedPaths(ServicePaths):
@@ -157,7 +144,7 @@ class PendingStops:
     def _read_requests(self, group: str) -> list[tuple[str, InstanceRecord]]:
         """Return the names and records of the resources to stop, latest first. Delete the obsolete requests."""
         requests = []
-        for path in (self._records.directory / _DIRECTORY / group).glob(f"*{stop_markers.REQUEST_SUFFIX}"):
+        for path in (self._records.directory / DIRECTORY / group).glob(f"*{stop_markers.REQUEST_SUFFIX}"):
             if record := StopMarker(self._records, group, path.stem).read_request():
                 requests.append((path.stem, record))
             else:

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from hasys.api.schema.kinds import postgresql
 from hasys.comparison.requirements import Requirements
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver
 from hasys.resources.kind_registration import (
     Implementation,
+    ServiceKey,
 )
 from hasys.resources.postgresql.drill_clone import DrillClone
-from hasys.resources.postgresql.driver import PostgreSQLDriver
+from hasys.resources.postgresql.driver import PostgreSQLDriver, ReplicaHandle
 from hasys.v1 import objects_pb2 as pb
+
+GET_REPLICA: ServiceKey[Callable[[pb.PostgreSQL], ReplicaHandle]] = ServiceKey()
 
 _SHARED_NAMES = ("postgresql.conf", "conf.d/*.conf", "pg_hba.conf", "pg_ident.conf")
 _CONFIG_NAMES = (*_SHARED_NAMES, "environment")
@@ -50,7 +55,7 @@ def _requirements(resource: pb.PostgreSQL) -> Requirements:
 POSTGRESQL = Implementation(
     kind=postgresql.KIND,
     create_driver=lambda resource, context, factory: PostgreSQLDriver(
-        context, resource.spec, factory.build_service_paths(context), factory.get_replica(resource)
+        context, resource.spec, factory.build_service_paths(context), factory.services[GET_REPLICA](resource)
     ),
     requirements=_requirements,
     create_drill_driver=lambda resource, context, sandbox: SupervisedDriver(

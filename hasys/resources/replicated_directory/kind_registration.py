@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 
 from anyio import to_thread
 
@@ -14,9 +15,13 @@ from hasys.resources.kind_registration import (
     Implementation,
     PreflightContext,
     PreprovisionedDriver,
+    ServiceKey,
 )
-from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
+from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver, WorkerHandle
 from hasys.v1 import objects_pb2 as pb
+
+GET_WORKER: ServiceKey[Callable[[pb.ReplicatedDirectory], WorkerHandle]] = ServiceKey()
+"""Returns the worker that serves the replicated directories of the resource's group."""
 
 
 async def _check_kernel(resource: pb.ReplicatedDirectory, context: PreflightContext) -> str:
@@ -33,7 +38,7 @@ async def _check_kernel(resource: pb.ReplicatedDirectory, context: PreflightCont
 REPLICATED_DIRECTORY = Implementation(
     kind=replicated_directory.KIND,
     create_driver=lambda resource, context, factory: ReplicatedDirectoryDriver(
-        context, resource.spec, factory.build_service_paths(context), factory.get_worker(resource)
+        context, resource.spec, factory.build_service_paths(context), factory.services[GET_WORKER](resource)
     ),
     preflight=_check_kernel,
     create_drill_driver=lambda resource, context, sandbox: PreprovisionedDriver(context),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import replicated_volume, shared_disk
@@ -11,14 +12,20 @@ from hasys.resources.kind_registration import (
     SWITCHOVER_HINT,
     Implementation,
     PreflightContext,
+    ServiceKey,
 )
-from hasys.resources.volume.in_sync_replicas import InSyncRecorder
+from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.resources.volume.in_sync_replicas import InSyncRecorder, VolumeRecordStore
 from hasys.resources.volume.replicated_volume import DrbdReplica
 from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
     from hasys.resources.registry import DriverFactory
+
+DRBD: ServiceKey[DrbdAdmin] = ServiceKey()
+GET_RECORD: ServiceKey[Callable[[pb.ReplicatedVolume], VolumeRecordStore]] = ServiceKey()
+"""Returns access to the store's record of which replicas of a volume are in sync."""
 
 
 async def _preflight_block_device(resource: pb.SharedDisk, context: PreflightContext) -> str:
@@ -32,10 +39,8 @@ async def _preflight_block_device(resource: pb.SharedDisk, context: PreflightCon
 
 
 def _create_volume_driver(resource: pb.ReplicatedVolume, context: DriverContext, factory: DriverFactory) -> Driver:
-    recorder = factory.get_volume_record and InSyncRecorder(
-        context.instance, resource.metadata.uid, factory.get_volume_record(resource)
-    )
-    replica = DrbdReplica(context, resource.spec, factory.drbd, recorder)
+    recorder = InSyncRecorder(context.instance, resource.metadata.uid, factory.services[GET_RECORD](resource))
+    replica = DrbdReplica(context, resource.spec, factory.services[DRBD], recorder)
     return SharedDiskDriver(context, resource.spec, factory.build_service_paths(context), factory.mounts, replica)
 
 

@@ -14,6 +14,7 @@ from hasys.resources.volume.mounts import MountManager
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import english, pattern
+from tests.support.resources.node_services import FakeNodeServices
 
 pytestmark = [pytest.mark.anyio, proves("A30")]
 
@@ -41,7 +42,7 @@ def preflight(tmp_path: Path) -> Preflight:
     systemctl = tmp_path / "systemctl"
     systemctl.write_text("#!/bin/sh\necho LoadState=loaded\necho UnitFileState=enabled\n")
     systemctl.chmod(0o755)
-    return Preflight("n2", MountManager(), Systemctl(str(systemctl), tmp_path), lambda vip: "")
+    return Preflight("n2", MountManager(), Systemctl(str(systemctl), tmp_path), FakeNodeServices())
 
 
 async def check_group(preflight: Preflight, *resources: Resource, mount_points: tuple[str, ...] = ()) -> str:

@@ -10,7 +10,7 @@ from hasys.api.schema.post_lease_stop_time import can_outlive_lease
 from hasys.api.schema.validation import check_objects
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import WatchBatch
-from hasys.reconciler.network.dns_targets import find_dns_target
+from hasys.reconciler.kinds.dns_name import find_dns_target
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.nodes import node

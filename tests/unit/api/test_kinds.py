@@ -10,7 +10,7 @@ import pytest
 
 import hasys
 from hasys.api.schema.kinds import KINDS, RESOURCES
-from hasys.resources.registry import IMPLEMENTATIONS
+from hasys.resources.registry import load_implementation
 from hasys.v1 import objects_pb2 as pb
 
 ROOT = Path(hasys.__file__).parent
@@ -28,15 +28,15 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "node/doctor/saved_virtual_ips.py",
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.
         "node/doctor/bgp.py", "reconciler/network/connection_holds.py", "reconciler/connection_sync/service.py",
-        "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexed_objects.py",
+        "resources/spec_defaults.py", "store/indexed_objects.py",
         "store/leader/cluster_status_builder.py", "store/leader/placement_input_conversion.py", "store/transaction.py",
         # Farms, monitors, sites and three other kinds refer to addresses.
         "api/schema/farm_expansion.py", "api/server/local_status_without_quorum.py",
         "reconciler/network/farm_lookup.py", "api/schema/monitor_validation.py",
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
-        "reconciler/network/dns_targets.py", "api/schema/kinds/load_balancer.py", "api/schema/kinds/netbios_name.py",
+        "reconciler/kinds/dns_name.py", "api/schema/kinds/load_balancer.py", "api/schema/kinds/netbios_name.py",
         # A pooler and a database listen on the addresses of their group.
-        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql/manager.py",
+        "reconciler/kinds/pooler.py", "reconciler/replicas/postgresql/manager.py",
         "workflows/postgresql/pooler.py",
         # The nodes of a protected web manager redirect to its address.
         "workflows/protection/manager_protection.py",
@@ -52,7 +52,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     # A Command with a standby script also acts on the nodes that do not run its group.
     "Command": (
-        "reconciler/groups/role_follower.py", "resources/role_scripts.py", "resources/registry.py",
+        "reconciler/groups/role_follower.py", "resources/role_scripts.py",
         "api/schema/farm_expansion.py", "node/supervision/shutdown_demotion.py",
         # The two-node policy safe does not suit a standby script that starts a replica.
         "api/schema/quorum_mode_restrictions.py", "api/server/policy_change_requests.py", "cli/commands/member.py",
@@ -70,7 +70,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/monitor_validation.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
         "monitors/agent_state_for_checks.py", "node/doctor/", "reconciler/monitoring/standby_readiness.py",
         "reconciler/groups/teardown.py", "reconciler/guard/standby_groups_sender.py",
-        "resources/registry.py", "store/leader/placement_input_conversion.py", "store/backup_restore.py",
+        "store/leader/placement_input_conversion.py", "store/backup_restore.py",
         "workflows/volumes/", "workflows/replica_rebuild.py",
         "node/volumes/", "reconciler/monitoring/volume_metrics.py",
         "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
@@ -85,7 +85,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "cli/commands/what_if.py", "cli/output/site_takeover_forecast.py", "cli/output/lost_node_state_masking.py",
         "reconciler/drills/backups.py",
         "node/doctor/", "api/server/major_version_updates.py",
-        "reconciler/drills/coordinator.py", "reconciler/replicas/", "resources/registry.py",
+        "reconciler/drills/coordinator.py", "reconciler/replicas/",
         "store/leader/cluster_status_builder.py", "workflows/membership/node_preparation.py",
         "store/backup_restore.py", "workflows/replica_rebuild.py", "store/cluster_policy.py",
         "store/peer_replacement.py",
@@ -97,7 +97,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/config_file_start_order.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
         "directories/", "reconciler/host/package_upgrades.py",
-        "node/doctor/", "reconciler/drills/coordinator.py", "reconciler/replicas/", "resources/registry.py",
+        "node/doctor/", "reconciler/drills/coordinator.py", "reconciler/replicas/",
         "store/leader/directory_replica_status.py", "store/leader/cluster_status_builder.py",
         "store/leader/placement_input_conversion.py",
         "store/backup_restore.py", "workflows/membership/group_nodes.py", "workflows/replica_rebuild.py",
@@ -130,14 +130,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # A replicated directory must know whether NFS exports it.
     "Share": ("reconciler/replicas/",),
     # The agent supplies the health checks of servers, and the addresses of a name.
-    "LoadBalancer": ("monitors/load_balancer_checks.py", "resources/registry.py"),
+    "LoadBalancer": ("monitors/load_balancer_checks.py",),
     "DnsName": (
-        "cli/commands/site_checklist.py", "node/doctor/", "reconciler/network/dns_targets.py", "resources/registry.py",
+        "cli/commands/site_checklist.py", "node/doctor/",
     ),
-    "NetbiosName": ("node/doctor/", "reconciler/network/dns_targets.py", "resources/registry.py"),
+    "NetbiosName": ("node/doctor/",),
     # A database admits its pooler's nodes, and the agent tells the pooler where the primary is.
     "Pooler": (
-        "reconciler/pooler_environment.py", "reconciler/replicas/postgresql/manager.py", "resources/registry.py",
+        "reconciler/replicas/postgresql/manager.py",
         "workflows/postgresql/pooler.py",
     ),
     # An OCF agent has the same name.
@@ -151,7 +151,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "workflows/manifests/ocf_check.py",
         "node/doctor/ocf.py",
         # A promotable resource has an instance on each node, with a record and reports of its own.
-        "resources/ocf_promotable/", "reconciler/replicas/ocf_promotable.py", "resources/registry.py",
+        "resources/ocf_promotable/", "reconciler/replicas/ocf_promotable.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/promotion_updates.py",
         "store/backup_restore.py", "store/leader/cluster_status_builder.py",
         "store/leader/placement_input_conversion.py", "cli/output/lost_node_state_masking.py",
@@ -175,8 +175,14 @@ def _files_that_name(kind: str) -> list[str]:
         rf'|\b(obj|object|item)\.({field}\b|HasField\("{field}"\))'  # the field of the envelope
         rf'|\.{field}\.(metadata|spec|status)\b|"kind"\) == "{field}"'
     )
-    package = IMPLEMENTATIONS[kind].create_driver.__module__.split(".")[2]
-    own = (f"api/schema/kinds/{field}.py", f"resources/{package}.py", f"resources/{package}/", *NOT_GENERIC)
+    package = load_implementation(field).create_driver.__module__.split(".")[2]
+    own = (
+        f"api/schema/kinds/{field}.py",
+        f"reconciler/kinds/{field}.py",
+        f"resources/{package}.py",
+        f"resources/{package}/",
+        *NOT_GENERIC,
+    )
     candidates = {file: text for file, text in _sources().items() if kind in text or field in text or message in text}
     return [file for file, text in candidates.items() if not file.startswith(own) and mention.search(text)]
 
@@ -194,7 +200,7 @@ def test_every_field_of_envelope_is_a_registered_kind() -> None:
 
 
 def test_every_resource_kind_has_an_implementation() -> None:
-    assert {name: implementation.kind for name, implementation in IMPLEMENTATIONS.items()} == RESOURCES, HINT
+    assert {name: load_implementation(kind.field).kind for name, kind in RESOURCES.items()} == RESOURCES, HINT
 
 
 @pytest.mark.parametrize("kind", sorted(RESOURCES.keys() - {"VirtualIP", "PostgreSQL"}))

@@ -185,7 +185,7 @@ def test_standby_receives_until_deleted_group_has_stopped() -> None:
         cache=cache,
         tasks=SimpleNamespace(start_soon=lambda function, *_: started.append(function)),
     )
-    manager = DirectoryReplicaManager(context)
+    manager = DirectoryReplicaManager(context, lambda: None)
     manager._workers["web"] = SimpleNamespace()  # type: ignore[assignment]
     cache.groups["web"] = group("n2")
     cache.groups["web"].metadata.deleting.GetCurrentTime()

@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import anyio
 import pytest
 
-from hasys.api.schema import kinds
-from hasys.api.schema.kinds import RESOURCE_KINDS, Resource
-from hasys.api.schema.manifest import load
+from hasys.api.schema.kinds import RESOURCE_KINDS
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -30,6 +26,8 @@ from hasys.resources.systemd_unit.systemctl import Systemctl
 from tests import ROOT
 from tests.proofs import proves
 from tests.support.reconciler.fakes import FakeAddresses, FakeMounts
+from tests.support.resources.examples import example_resource
+from tests.support.resources.node_services import FakeNodeServices
 
 AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "VirtualIP": ({AddressTarget}, ""),
@@ -57,23 +55,14 @@ The second item is a quotation from docs/reference/resources.md.
 HINT = "a fence undoes addresses, processes and mounts alone: docs/development/README.md, 'What a fence undoes'"
 
 
-def example_resource(kind: str) -> Resource:
-    """Return the first resource of the given kind in the example manifests. A BGP address needs a daemon."""
-    paths = sorted(path for path in (ROOT / "examples").glob("*.yaml") if path.stem != "bgp")
-    sources = [(path.name, path.read_text("utf-8")) for path in paths]
-    resources = (kinds.unwrap_resource(obj) for source in sources for obj in load([source]).objects)
-    return next(resource for resource in resources if resource is not None and kinds.kind_name(resource) == kind)
-
-
 @proves("S1b")
 @pytest.mark.parametrize("kind", RESOURCE_KINDS)
 def test_fence_undoes_resource_or_manual_says_what_remains(kind: str, tmp_path: Path) -> None:
     assert kind in AFTER_A_FENCE, f"what does a fence leave of a {kind}? {HINT}"
     targets, remains = AFTER_A_FENCE[kind]
-    replica: Any = SimpleNamespace(cgroup=tmp_path)
     factory = DriverFactory(
         Cgroup(tmp_path), FakeAddresses([]), RuntimeRecords(tmp_path), OutputFiles(tmp_path), FakeMounts([]),
-        Systemctl(), lambda resource: replica, lambda resource: replica,
+        Systemctl(), FakeNodeServices(),
     )  # fmt: skip
     context = DriverContext(
         ResourceInstance("n1", "web", "it", 1), anyio.lowlevel.checkpoint, lambda: None, lambda *_: None

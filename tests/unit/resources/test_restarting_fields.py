@@ -12,7 +12,7 @@ import anyio
 import pytest
 
 from hasys.api.schema.field_rules import FieldInfo, fields_of
-from hasys.api.schema.kinds import KINDS, RESOURCE_KINDS, copy_object, unwrap_resource
+from hasys.api.schema.kinds import RESOURCE_KINDS, copy_object, unwrap_resource
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -23,6 +23,7 @@ from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.volume.mounts import MountManager
 from hasys.v1 import objects_pb2 as pb
 from tests.conformance.golden_store import MessageFiller, filled_object
+from tests.support.resources.node_services import FakeNodeServices
 
 pytestmark = pytest.mark.anyio
 SCRIPTS = ("start", "stop", "status")
@@ -89,9 +90,7 @@ async def test_driver_restarts_exactly_when_schema_says_field_restarts(
         OutputFiles(tmp_path),
         MountManager(),
         cast(Systemctl, None),
-        lambda database: cast(Any, KINDS),
-        lambda directory: cast(Any, KINDS),
-        bgp=cast(Any, KINDS),
+        FakeNodeServices(),
     )
     earlier, later = make_driver(factory, before), make_driver(factory, after)
     assert later.can_take_over(earlier) == (not field.rule.restarts)

@@ -3,70 +3,39 @@
 from __future__ import annotations
 
 import logging
-import socket
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
 import anyio
 
-from hasys.directories.replication_listener import ReplicationListener
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.rebuild import rebuild_replica
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
+from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaStatus
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
-LISTEN_RETRY_SECONDS = 10.0
-"""The delay before another attempt to listen on a port that is in use."""
 
-
-class DirectoryReplicaManager:
+class DirectoryReplicaManager(ReplicaManager):
     """Manages all directory workers on this node."""
 
-    def __init__(self, context: DirectoryContext) -> None:
-        self._context = context
+    def __init__(self, context: DirectoryContext, listen: Callable[[], None]) -> None:
+        """Create the manager. ``listen`` opens the port through which other nodes reach the workers."""
+        self._context, self._listen = context, listen
         self._workers: dict[str, WorkerSupervisor] = {}
-        self.listener = ReplicationListener(context.local.run_dir, self._route_migration)
-        self._is_listening = False
-        self._on_migration: Callable[[socket.socket, str], None] | None = None
 
     def ensure_worker_supervisor(self, resource: pb.ReplicatedDirectory) -> WorkerSupervisor:
         """Return the supervisor of a resource's worker, creating it if necessary."""
         group = resource.metadata.group
         if group not in self._workers:
             self._workers[group] = WorkerSupervisor(self._context, group)
-        self.ensure_listening()
+        self._listen()
         return self._workers[group]
-
-    def accept_migrations(self, on_migration: Callable[[socket.socket, str], None]) -> None:
-        """Pass the tunnels of migrating applications, which share the replication port, to ``on_migration``."""
-        self._on_migration = on_migration
-        self.ensure_listening()
-
-    def _route_migration(self, sock: socket.socket, group: str) -> None:
-        if self._on_migration is not None:
-            self._on_migration(sock, group)
-
-    def ensure_listening(self) -> None:
-        """Open the port of :attr:`listener`, unless it is open."""
-        if not self._is_listening:
-            self._is_listening = True
-            self._context.tasks.start_soon(self._accept_replication_connections)
-
-    async def _accept_replication_connections(self) -> None:
-        """Accept replication connections from other nodes and pass them to the workers."""
-        local = self._context.local
-        while True:
-            try:
-                await self.listener.serve(local.addresses, local.port)
-            except OSError as e:
-                log.warning("cannot listen on TCP port %d for other nodes: %s", local.port, e)
-                await anyio.sleep(LISTEN_RETRY_SECONDS)
 
     def reconcile_standby(self, group: str) -> None:
         """Run the worker of a group that is not active here as a secondary, or remove it if it is unwanted."""
@@ -90,7 +59,7 @@ class DirectoryReplicaManager:
         if (worker := self._workers.get(group)) is not None:
             worker.ensure_running()
 
-    def is_in_sync(self, group: str) -> bool:
+    def can_take_over(self, group: str) -> bool:
         """Return whether the group can start here without consulting another node.
 
         This is always true for a group without replicated directories.
@@ -114,7 +83,7 @@ class DirectoryReplicaManager:
             for resource in self._context.cache.resources(group).values()
         )
 
-    def get_replica_status(self, group: str, name: str) -> ReplicaStatus | None:
+    def status_of(self, group: str, name: str) -> ReplicaStatus | None:
         """Return the status of a directory's replica for monitors, or None if this node has no such replica."""
         worker = self._workers.get(group)
         if worker is None or all(directory.metadata.name != name for directory in worker.directories()):

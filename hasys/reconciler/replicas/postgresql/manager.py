@@ -34,6 +34,7 @@ from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import StoreClient, set_reported_prose
 from hasys.reconciler.groups.fence_plan_builder import ref_of
+from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.reconciler.replicas.postgresql.major_upgrade import MajorUpgradeSteps
 from hasys.reconciler.replicas.postgresql.patroni_checks import PatroniChecksSupervisor
 from hasys.reconciler.replicas.postgresql.two_node_record_keeper import TwoNodeContext, TwoNodeRecordKeeper
@@ -546,7 +547,7 @@ class ManagedReplica(ReplicaRecordClient):
         self._context.reporter.record_event(reason, self.ref, self.record.epoch, cause)
 
 
-class PostgresReplicaManager:
+class PostgresReplicaManager(ReplicaManager):
     """Manages all PostgreSQL replicas on this node."""
 
     def __init__(self, context: PostgresContext) -> None:
@@ -574,7 +575,6 @@ class PostgresReplicaManager:
         return groups
 
     def status_of(self, group: str, name: str) -> ReplicaStatus | None:
-        """Return the status of a resource's replica, or None if this node has none."""
         replica = self._replicas.get(Ref("PostgreSQL", group, name))
         return None if replica is None else replica.status
 
@@ -587,7 +587,6 @@ class PostgresReplicaManager:
         return [replica for ref, replica in sorted(self._replicas.items()) if ref.group == group]
 
     def is_switching_version(self, group: str) -> bool:
-        """Return whether a primary of the group is down here for a major upgrade."""
         return any(replica.major_upgrade.is_switching for replica in self.replicas_of(group))
 
     def get_or_create_replica(self, resource: pb.PostgreSQL) -> ManagedReplica:
@@ -612,7 +611,6 @@ class PostgresReplicaManager:
             replica.on_policy_change()
 
     def is_known_to_store(self, group: str) -> bool:
-        """Return whether the store has every change that this node has made to the records of the group."""
         return all(replica.is_known_to_store for replica in self._desired_replicas(group))
 
     def _desired_replicas(self, group: str) -> list[ManagedReplica]:

@@ -27,8 +27,9 @@ from hasys.resources.ocf import actions
 from hasys.resources.ocf.driver import create_ocf_driver
 from hasys.resources.ocf.instance_record import InstanceRecord, encode_resource
 from hasys.resources.ocf.leftovers import Leftovers
-from hasys.resources.ocf.pending_stops import PendingStops, StopMarker, request_stops
+from hasys.resources.ocf.pending_stops import PendingStops, StopMarker
 from hasys.resources.ocf.standby_probe import StandbyProber
+from hasys.resources.ocf.stop_requests import request_stops
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.resources.driver_harness import DriverHarness, running, until

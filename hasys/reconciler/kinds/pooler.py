@@ -6,24 +6,24 @@ from collections.abc import Sequence
 
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
-from hasys.reconciler.replicas.postgresql.manager import PostgresReplicaManager
+from hasys.reconciler.components import Components
+from hasys.reconciler.replicas.interfaces import DATABASE_REPLICAS
 from hasys.resources import spec_defaults
 from hasys.resources.pooler.interfaces import PooledDatabase, PoolerEnvironment, Primary, Server
+from hasys.resources.pooler.kind_registration import GET_ENVIRONMENT
 from hasys.v1 import objects_pb2 as pb
 
 
-def build_pooler_environment(
-    cache: ObjectCache, node: str, replicas: PostgresReplicaManager, pooler: pb.Pooler
-) -> PoolerEnvironment:
-    """Return the functions through which the driver of ``pooler`` on ``node`` sees the cluster."""
-    return PoolerEnvironment(
-        lambda: _find_database(cache, replicas, pooler.spec),
-        lambda: _find_listen_addresses(cache, node, pooler.metadata.group),
+async def wire(agent: Components) -> None:
+    agent.services[GET_ENVIRONMENT] = lambda pooler: PoolerEnvironment(
+        lambda: _find_database(agent, pooler.spec),
+        lambda: _find_listen_addresses(agent.cache, agent.node, pooler.metadata.group),
     )
 
 
-def _find_database(cache: ObjectCache, replicas: PostgresReplicaManager, spec: pb.PoolerSpec) -> PooledDatabase | None:
-    managed = replicas.find_replica(spec.database_group, spec.database)
+def _find_database(agent: Components, spec: pb.PoolerSpec) -> PooledDatabase | None:
+    cache, replicas = agent.cache, agent.services.get(DATABASE_REPLICAS)
+    managed = replicas.find_replica(spec.database_group, spec.database) if replicas else None
     group = cache.groups.get(spec.database_group)
     if group is None or managed is None or (replica := managed.open_replica) is None:
         return None

@@ -1,0 +1,147 @@
+"""Load the code of each kind of resource when the cluster first has such a resource.
+
+The cache never holds a resource whose kind is not loaded. A Standby has therefore loaded a kind long before a failover,
+and no other component has to allow for a missing kind.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
+from importlib import import_module
+from pkgutil import iter_modules
+
+import anyio
+from anyio import to_thread
+
+import hasys
+from hasys.api.schema.kinds import RESOURCES, ref_of
+from hasys.reconciler import kinds
+from hasys.reconciler.cluster.store_client import WatchBatch
+from hasys.reconciler.components import Components
+from hasys.resources.registry import load_implementation
+from hasys.util.source_snapshot import SourceSnapshot
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+LATE_PACKAGES = (
+    "adoption", "api.schema", "directories", "importing", "linux", "model", "monitors", "ocf", "reconciler",
+    "resources", "util",
+)  # fmt: skip
+"""The packages from which the agent imports modules after its start."""
+_EARLY_MODULES = (
+    "anyio.streams.tls", "google.protobuf.json_format", "hasys.directories.native", "hasys.guard.output_filter",
+)  # fmt: skip
+"""What the kinds need besides those sources and the standard library. An upgrade replaces these files too."""
+IMPORT_RETRIES, RETRY_SECONDS = 10, 1.0
+"""An import from the standard library can fail while an upgrade is replacing the files of Python."""
+_LEFTOVER_RECORDS = {"ocf_resource": "ocf.*"}
+"""For each kind that has work to do without any resource, the pattern of the runtime records that show such work."""
+_WIRED_KINDS = frozenset(module.name for module in iter_modules(kinds.__path__))
+
+_Wire = Callable[[Components], Awaitable[None]]
+_Change = tuple[pb.Object, bool]
+
+
+def keep_late_sources() -> None:
+    """Make every later import get the version of hasys that is installed now."""
+    for name in _EARLY_MODULES:
+        import_module(name)
+    sys.meta_path.insert(0, SourceSnapshot(hasys, LATE_PACKAGES))
+
+
+def import_kind(field: str) -> _Wire | None:
+    """Import all the code of a kind, and return the function that creates its node services, if it has any."""
+    load_implementation(field)
+    return import_module(f"{kinds.__name__}.{field}").wire if field in _WIRED_KINDS else None
+
+
+def import_all_kinds() -> None:
+    for kind in RESOURCES.values():
+        import_kind(kind.field)
+
+
+class KindLoader:
+    """Loads kinds, which it identifies by their fields in ``Object``. ``apply`` puts a batch into the cache."""
+
+    def __init__(self, agent: Components, apply: Callable[[WatchBatch], None]) -> None:
+        self._agent, self._apply = agent, apply
+        self._unloaded = {kind.field for kind in RESOURCES.values()}
+        self._lock = anyio.Lock()  # Concurrent imports can deadlock.
+        self._limiter = anyio.CapacityLimiter(1)  # A hung disk may occupy all of the shared threads.
+        self._held_groups = agent.held_groups
+        self._released = anyio.Event()
+        self._held_changes: list[_Change] = []
+
+    async def load(self, field: str) -> None:
+        """Import a kind and create its node services, unless that has been done."""
+        if field not in self._unloaded:
+            return
+        async with self._lock:
+            if field in self._unloaded:
+                if wire := await self._import_with_retry(field):
+                    await wire(self._agent)
+                self._unloaded.remove(field)
+
+    async def load_kinds_of(self, changes: Iterable[_Change]) -> None:
+        for obj, _ in changes:
+            await self.load(obj.WhichOneof("kind") or "")
+
+    async def load_kinds_with_leftovers(self) -> None:
+        """Load the kinds that must finish the work of an earlier agent, even if no store or disk cache names them."""
+        for field, pattern in _LEFTOVER_RECORDS.items():
+            if await to_thread.run_sync(any, self._agent.records.directory.glob(pattern)):
+                await self.load(field)
+
+    def apply_when_loaded(self, batch: WatchBatch) -> None:
+        """Apply a batch now, except for the changes of the groups that wait for a kind.
+
+        All changes of such a group wait, because an assignment that overtook a resource would start the group without
+        it. The other groups do not wait, so an import never delays their failover.
+        """
+        if groups := {_group_of(obj) for obj, _ in batch.changes if obj.WhichOneof("kind") in self._unloaded}:
+            if not self._held_groups:
+                self._agent.tasks.start_soon(self._release_held_changes)
+            self._held_groups |= groups
+            self._agent.standby_sender.schedule_send()
+        if self._held_groups:
+            passing: list[_Change] = []
+            for change in batch.changes:
+                (self._held_changes if _group_of(change[0]) in self._held_groups else passing).append(change)
+            batch = replace(batch, changes=passing)
+        self._apply(batch)
+
+    async def prepare_request(self, field: str = "") -> None:
+        """Load the kind that handles a request, and let the changes that preceded the request reach the cache."""
+        await self.load(field)
+        if self._held_groups:
+            await self._released.wait()
+
+    async def _release_held_changes(self) -> None:
+        await self.load_kinds_of(self._held_changes)  # This includes the changes that are appended in the meantime.
+        changes, self._held_changes = self._held_changes, []
+        self._held_groups.clear()
+        self._apply(WatchBatch(changes))
+        self._released.set()
+        self._released = anyio.Event()
+
+    async def _import_with_retry(self, field: str) -> _Wire | None:
+        """Import a kind in a thread. A lasting failure ends the agent, so that the next one loads everything anew."""
+        for _ in range(IMPORT_RETRIES):
+            try:
+                return await self._import(field)
+            except (ImportError, OSError) as e:
+                log.warning("cannot load the code for %s resources yet: %s", field, e)
+                await anyio.sleep(RETRY_SECONDS)
+        return await self._import(field)
+
+    async def _import(self, field: str) -> _Wire | None:
+        return await to_thread.run_sync(import_kind, field, abandon_on_cancel=True, limiter=self._limiter)
+
+
+def _group_of(obj: pb.Object) -> str:
+    ref = ref_of(obj)
+    return ref.name if ref.kind == "Group" else ref.group

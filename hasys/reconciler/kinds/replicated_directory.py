@@ -1,0 +1,48 @@
+"""The node service of ReplicatedDirectory resources: the manager of the workers."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from hasys.reconciler.components import Components
+from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
+from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
+from hasys.reconciler.replicas.interfaces import (
+    DIRECTORY_REPLICAS,
+)
+from hasys.reconciler.replicas.standalone_flag import DIRECTORIES
+from hasys.resources.replicated_directory.kind_registration import GET_WORKER
+
+
+async def wire(agent: Components) -> None:
+    config, guard = agent.config, agent.guard
+    local = LocalNode(
+        config.name,
+        config.cluster,
+        config.run_dir,
+        config.data_dir,
+        config.ca,
+        config.certificate,
+        config.key,
+        config.me.addresses,
+        config.me.lease_port,
+        max(MIN_PEER_TIMEOUT_SECONDS, config.initial_cluster_timing().failover_bound),
+        get_policy=lambda: agent.policy.mode.policy,
+    )
+    context = DirectoryContext(
+        local,
+        agent.cache,
+        agent.store,
+        agent.reporter,
+        agent.tasks,
+        agent.cgroup,
+        agent.outputs,
+        lambda group: guard.override_of(group) is not None,
+        lambda group: agent.has_tiebreaker and guard.is_automatic_two_node_takeover(group),
+        guard.leader_uptime,
+        partial(agent.standalone_flag.set, DIRECTORIES),
+        agent.standby_sender.schedule_send,
+    )
+    agent.services[DIRECTORY_REPLICAS] = manager = DirectoryReplicaManager(context, agent.port.ensure_listening)
+    agent.services[GET_WORKER] = manager.ensure_worker_supervisor
+    agent.replicas.managers.append(manager)
