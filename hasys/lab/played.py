@@ -10,7 +10,7 @@ import subprocess
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import pairwise
 
@@ -23,6 +23,7 @@ from hasys.modules import templates
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import ModuleTest, values_for_test
 from hasys.util.install_hints import APT, format_command
+from hasys.util.waiting import Attempts
 
 FAULTS = ("kill", "move", "power")
 PROGRESS = 180.0
@@ -179,18 +180,13 @@ class Play:
         The wait is needed because mail is queued before delivery. Raises :class:`LabError` if reading still fails by
         then.
         """
-        missing: set[int] = acknowledged if self._test.read else set()
-        deadline = time.monotonic() + LATE
-        while missing:
-            try:
-                missing = acknowledged - self.there()
-            except LabError:
-                if time.monotonic() > deadline:
-                    raise
-                time.sleep(0.5)
-            if time.monotonic() > deadline:
-                break
-        return missing
+        if not acknowledged or not self._test.read:
+            return set()
+        for _ in Attempts(LATE, 0.5):
+            with suppress(LabError):
+                if acknowledged <= self.there():
+                    return set()
+        return acknowledged - self.there()
 
     def _substitute(self, text: str) -> str:
         return templates.substitute_placeholders(text, self._variables)

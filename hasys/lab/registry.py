@@ -19,6 +19,7 @@ from hasys.lab.shell import LabError, run
 from hasys.linux import cgroup
 from hasys.linux.procfs import started_at
 from hasys.util.files import lock_directory
+from hasys.util.waiting import wait_until
 
 ROOT = Path("/run/hasys-lab")
 NETNS = Path("/run/netns")
@@ -129,11 +130,8 @@ def clear_stale() -> list[str]:
 def kill_cgroup(path: Path) -> None:
     """Kill every process below the cgroup ``path`` and remove it. Raises :class:`LabError` if a process survives."""
     cgroup.kill(path)
-    deadline = time.monotonic() + DIES
-    while cgroup.is_populated(path):
-        if time.monotonic() > deadline:
-            raise LabError(f"{path}: processes {cgroup.processes(path)} did not exit within {DIES:g} s")
-        time.sleep(0.002)
+    if not wait_until(lambda: not cgroup.is_populated(path), DIES, 0.002):
+        raise LabError(f"{path}: processes {cgroup.processes(path)} did not exit within {DIES:g} s")
     cgroup.remove(path)
 
 

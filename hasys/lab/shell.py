@@ -6,10 +6,11 @@ import ctypes
 import os
 import subprocess
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
+
+from hasys.util.waiting import Attempts
 
 T = TypeVar("T")
 
@@ -42,14 +43,10 @@ def until(condition: Callable[[], T | None], timeout: float, what: str, every: f
 
     After ``timeout`` seconds, raises :class:`TimeoutError` with ``what`` and the output of all :data:`TELLERS`.
     """
-    deadline = time.monotonic() + timeout
-    while True:
-        value = condition()
-        if value:
+    for _ in Attempts(timeout, every):
+        if value := condition():
             return value
-        if time.monotonic() > deadline:
-            raise TimeoutError("\n".join([f"after {timeout:g} s still waiting for {what}", *(t() for t in TELLERS)]))
-        time.sleep(every)
+    raise TimeoutError("\n".join([f"after {timeout:g} s still waiting for {what}", *(t() for t in TELLERS)]))
 
 
 def in_netns(name: str, function: Callable[[], T]) -> T:

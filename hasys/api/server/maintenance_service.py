@@ -27,6 +27,7 @@ from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.policy_record_conversion import mode_of
 from hasys.store.sites import switchover
 from hasys.store.state_machine import ClusterStateMachine
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -121,17 +122,14 @@ class MaintenanceService:
 
     async def _wait_for_removal(self, name: str) -> None:
         """Wait until the policy change has removed its member, which it does once both nodes can do without it."""
-        deadline = asyncio.get_running_loop().time() + MEMBER_CHANGE_TIMEOUT
-        while self._directory.get(name) is not None or not self._engine.is_membership_committed():
+        async for _ in Attempts(MEMBER_CHANGE_TIMEOUT, POLL_SECONDS):
+            if self._directory.get(name) is None and self._engine.is_membership_committed():
+                return
             if self._engine.leadership_proof() is None:
                 raise Unavailable(msg("api.not_leader", "this server is no longer the leader: try again"))
-            if asyncio.get_running_loop().time() > deadline:
-                record, members = self._planner().record, self._directory.members
-                change = cluster_policy.describe_change(record, members, self._engine.status().voters)
-                raise TimedOut(
-                    msg("api.removal_continues", "{node} is still a member; {change}", node=name, change=change)
-                )
-            await asyncio.sleep(POLL_SECONDS)
+        record, members = self._planner().record, self._directory.members
+        change = cluster_policy.describe_change(record, members, self._engine.status().voters)
+        raise TimedOut(msg("api.removal_continues", "{node} is still a member; {change}", node=name, change=change))
 
     async def set_policy(self, request: api_pb2.SetPolicyRequest, call: CallContext) -> api_pb2.SetPolicyResponse:
         """Begin or undo a change of the two-node policy. Raise ``Invalid`` or ``Refused`` if that is not possible."""

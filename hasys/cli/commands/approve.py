@@ -7,7 +7,6 @@ import difflib
 import hashlib
 import shlex
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -19,6 +18,7 @@ from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
 from hasys.model.task_states import RUNNING, SUCCEEDED, WAITING, describe_not_waiting
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 
 _POLL_SECONDS = 0.3
@@ -166,17 +166,18 @@ def _print_waiting(tasks: list[api.Task]) -> None:
 async def _approve_and_follow(cluster: ClusterClient, task: api.Task) -> None:
     task = await cluster.approve_task(task)
     warn(msg("cli_approve.started", "Started task {id}. It continues if you press Ctrl-C.", id=task.id))
-    last_response = time.monotonic()
-    while task.state == RUNNING:
-        await asyncio.sleep(_POLL_SECONDS)
+    async for _ in (attempts := Attempts(_MAX_SILENCE_SECONDS, _POLL_SECONDS)):
         try:
             previous, task = task, await cluster.task(task.node, task.id)
         except HasysError as error:
-            if time.monotonic() - last_response > _MAX_SILENCE_SECONDS:
-                raise TimedOut(str(error)) from None
+            obstacle = str(error)
             continue
-        last_response = time.monotonic()
         click.echo(task.output[len(previous.output) :], nl=False)
         click.echo(task.errors[len(previous.errors) :], nl=False, err=True)
+        if task.state != RUNNING:
+            break
+        attempts.end_in(_MAX_SILENCE_SECONDS)
+    else:
+        raise TimedOut(obstacle)
     if task.state != SUCCEEDED:
         raise Refused(msg("cli_approve.failed", "task {id} did not succeed ({state})", id=task.id, state=task.state))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,6 +18,7 @@ from hasys.node.membership import peer_replacement
 from hasys.node.membership.new_member import NewMember
 from hasys.node.membership.peer_replacement import ReplacementPlan
 from hasys.util import grpc_event_loop
+from hasys.util.waiting import Attempts
 from hasys.workflows.membership.replacement import POLL_SECONDS, finish_reinstallation
 
 
@@ -132,16 +132,16 @@ async def _has_quorum() -> bool:
 
 async def _finish(peer: str, timeout: float) -> None:
     echo(msg("peer_replacement.waiting", "waiting for {node} to join ...", node=peer))
-    deadline = asyncio.get_running_loop().time() + timeout
-    while not await _has_quorum():
-        if asyncio.get_running_loop().time() >= deadline:
-            raise TimedOut(
-                msg(
-                    "peer_replacement.not_joined",
-                    "{node} has not joined yet; run this command again after it has joined, or now for a new token",
-                    node=peer,
-                )
+    async for _ in Attempts(timeout, POLL_SECONDS):
+        if await _has_quorum():
+            break
+    else:
+        raise TimedOut(
+            msg(
+                "peer_replacement.not_joined",
+                "{node} has not joined yet; run this command again after it has joined, or now for a new token",
+                node=peer,
             )
-        await asyncio.sleep(POLL_SECONDS)
+        )
     async with cluster_connection.connect() as client:
         await finish_reinstallation(client, peer, timeout, echo, warn)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
-import time
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -24,11 +23,11 @@ from hasys.store.sites.generations import replay_log
 from hasys.util import grpc_event_loop
 from hasys.util.files import sync_directory
 from hasys.util.role_lock import RoleLock
+from hasys.util.waiting import Attempts
 from hasys.workflows.progress import ProgressCallback
 
 QUERY_TIMEOUT_SECONDS = 3.0
 JOIN_SERVER_EXIT_SECONDS = 10.0
-_POLL_SECONDS = 0.1
 
 
 def check_cluster_unused(config: NodeConfig) -> None:
@@ -127,9 +126,8 @@ def _read_local_groups(config: NodeConfig) -> list[str]:
 def _stop_join_server(cluster_dir: Path) -> None:
     """Withdraw the invitations and wait until the join server has exited, so that a new one can use its port."""
     invitations.invitations_path(cluster_dir).unlink(missing_ok=True)
-    deadline = time.monotonic() + JOIN_SERVER_EXIT_SECONDS
-    while (lock := invitations.acquire_server_lock(cluster_dir)) is None and time.monotonic() < deadline:
-        time.sleep(_POLL_SECONDS)
-    if lock is not None:
-        os.close(lock)
+    for _ in Attempts(JOIN_SERVER_EXIT_SECONDS):
+        if (lock := invitations.acquire_server_lock(cluster_dir)) is not None:
+            os.close(lock)
+            break
     invitations.remove_files(cluster_dir)

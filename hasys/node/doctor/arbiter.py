@@ -30,6 +30,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.timing import format_seconds
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding, check_arbiter_disk
+from hasys.util.waiting import Attempts
 
 ResultT = TypeVar("ResultT")
 TIMEOUT_SECONDS = 20.0
@@ -175,13 +176,13 @@ def check_sharing(slot: StorageSlot, lock_lifetime: float) -> Finding:
 
 def _observe(slot: StorageSlot, duration: float) -> tuple[dict[str, int], dict[str, Record | None]]:
     """Return each node's version at the start, and its record at the end."""
-    deadline = time.monotonic() + duration
     with closing(_open(slot)) as storage:
         after = _read_records(storage, slot)
         before = {node: record.version if record else 0 for node, record in after.items()}
-        while any(before.values()) and len(_active_writers(before, after)) < 2 and time.monotonic() < deadline:
-            time.sleep(duration / ROUNDS_PER_LIFETIME / 2)
-            after = _read_records(storage, slot)
+        for elapsed in Attempts(duration, duration / ROUNDS_PER_LIFETIME / 2):
+            after = _read_records(storage, slot) if elapsed else after
+            if not any(before.values()) or len(_active_writers(before, after)) >= 2:
+                break
     return before, after
 
 

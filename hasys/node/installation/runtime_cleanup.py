@@ -7,7 +7,6 @@ configured one of them on this machine by hand.
 from __future__ import annotations
 
 import shutil
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from hasys.guard.state_file import StateFile, StateFileCorrupt
 from hasys.linux import cgroup
 from hasys.reconciler.network.connection_hold_filter import hold_table_name
 from hasys.util.role_lock import RoleLock
+from hasys.util.waiting import wait_until
 
 _REPLICAS_CGROUP = "copies"
 """The cgroup of the processes that keep replicas up to date. They keep running when the node stops."""
@@ -70,9 +70,8 @@ def _has_non_replica_processes(node_cgroup: Path) -> bool:
 
 
 def _kill_workers(node_cgroup: Path) -> None:
-    deadline = time.monotonic() + _KILL_TIMEOUT_SECONDS
+    paths = node_cgroup / _WORKERS_CGROUP, node_cgroup / _CHECKS_CGROUP
     with suppress(OSError):
-        for path in (node_cgroup / _WORKERS_CGROUP, node_cgroup / _CHECKS_CGROUP):
+        for path in paths:
             cgroup.kill(path)
-            while cgroup.has_live_processes(path) and time.monotonic() < deadline:
-                time.sleep(0.02)
+        wait_until(lambda: not any(map(cgroup.has_live_processes, paths)), _KILL_TIMEOUT_SECONDS, 0.02)

@@ -14,6 +14,7 @@ from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import HasysError
 from hasys.util import grpc_event_loop
 from hasys.util.tls import cluster_protocol
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 
 TIMEOUT_SECONDS = 15.0
@@ -35,9 +36,8 @@ async def _poll_cluster(config: NodeConfig) -> str:
 
     unused = ""
     problem = msg("join.local_server_unreachable", "the server on this machine does not respond")
-    deadline = asyncio.get_running_loop().time() + TIMEOUT_SECONDS
     async with Client(replace(from_node_config(config), patience=_POLL_SECONDS)) as client:
-        while asyncio.get_running_loop().time() < deadline:
+        async for _ in Attempts(TIMEOUT_SECONDS, _POLL_SECONDS):
             try:
                 status = await client.status()
             except HasysError:
@@ -59,7 +59,6 @@ async def _poll_cluster(config: NodeConfig) -> str:
                     )
                 else:
                     problem = msg("join.no_leader_yet", "no leader yet")
-            await asyncio.sleep(_POLL_SECONDS)
     return (
         msg(
             "join.cluster_check_again",

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import time
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
@@ -44,6 +43,7 @@ from hasys.util import group_state_files
 from hasys.util.certificate_validity import read_key_generation
 from hasys.util.files import PUBLIC_MODE, lock_directory, read_text, replace_file
 from hasys.util.role_lock import RoleLock
+from hasys.util.waiting import Attempts, wait_until
 from hasys.v1 import api_pb2 as api
 
 RESTART_TIMEOUT_SECONDS = 60.0
@@ -228,11 +228,11 @@ def _read_log(config: NodeConfig) -> ClusterStateMachine:
 
 def _read_log_after_rewrite(config: NodeConfig) -> ClusterStateMachine:
     """Call :func:`_read_log`, and allow for a starting store that rewrites its log for an interrupted replacement."""
-    deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
-    while Replacement.read(config) is not None and time.monotonic() < deadline:
+    for _ in Attempts(RESTART_TIMEOUT_SECONDS, _POLL_SECONDS):
+        if Replacement.read(config) is None:
+            break
         with suppress(Refused):
             return _read_log(config)
-        time.sleep(_POLL_SECONDS)
     return _read_log(config)
 
 
@@ -252,18 +252,15 @@ def _query_guard(config: NodeConfig) -> Mapping[str, Any]:
 
 
 def _wait(is_done: Callable[[], bool], config: NodeConfig, role: str) -> None:
-    deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
-    while not is_done():
-        if time.monotonic() > deadline:
-            raise TimedOut(
-                msg(
-                    "peer_replacement.process_not_ready",
-                    "the {role} of {node} has not adopted the change; see 'hasys logs', then run the command again",
-                    role=role,
-                    node=config.name,
-                )
+    if not wait_until(is_done, RESTART_TIMEOUT_SECONDS, _POLL_SECONDS):
+        raise TimedOut(
+            msg(
+                "peer_replacement.process_not_ready",
+                "the {role} of {node} has not adopted the change; see 'hasys logs', then run the command again",
+                role=role,
+                node=config.name,
             )
-        time.sleep(_POLL_SECONDS)
+        )
 
 
 def is_in_progress(config: NodeConfig, peer: Member) -> bool:

@@ -6,7 +6,6 @@ import asyncio
 import os
 import signal
 import threading
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from hasys.store.migration_backup import read_local_state
 from hasys.store.raft.journal import JOURNAL_FILE
 from hasys.util.files import replace_file
 from hasys.util.role_lock import AlreadyRunning, RoleLock
+from hasys.util.waiting import Attempts
 from hasys.workflows.progress import ProgressCallback
 
 KILL_AFTER_SECONDS, GIVE_UP_SECONDS = 5.0, 15.0
@@ -62,17 +62,14 @@ def stop_store_and_hold_lock(
 
 def _stop_store_and_take_lock(lock: RoleLock) -> None:
     """Stop the store and take its role lock, so that the supervisor adopts this process instead of starting a store."""
-    started = time.monotonic()
     signaled_pid = 0
-    while True:
+    for elapsed in Attempts(GIVE_UP_SECONDS, POLL_SECONDS):
         with suppress(AlreadyRunning):
             lock.acquire()
             return
-        holder, elapsed = lock.holder(), time.monotonic() - started
-        if elapsed > GIVE_UP_SECONDS:
-            raise Refused(msg("store_hold.stop_timeout", "the store did not stop; check 'hasys logs'"))
+        holder = lock.holder()
         if holder is not None and (holder.pid != signaled_pid or elapsed > KILL_AFTER_SECONDS):
             signaled_pid = holder.pid
             with suppress(ProcessLookupError):
                 os.kill(holder.pid, signal.SIGKILL if elapsed > KILL_AFTER_SECONDS else signal.SIGTERM)
-        time.sleep(POLL_SECONDS)
+    raise Refused(msg("store_hold.stop_timeout", "the store did not stop; check 'hasys logs'"))

@@ -19,6 +19,7 @@ from hasys.model.errors import Refused
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import sync_directory
+from hasys.util.waiting import Attempts
 
 CHUNK_BYTES = 1 << 20
 """The size of one read. A chunk that contains only zeros becomes a hole in the backup image."""
@@ -34,7 +35,7 @@ def connect(resource: str, device: str, tries: int, every: float) -> str:
     for _ in range(tries):
         if _disconnected_state(volumes_host.read_status(resource, device)) == STAND_ALONE:
             volumes_host.run("drbdadm", "connect", resource)
-        for _ in volumes_host.poll(every):
+        for _ in Attempts(every, volumes_host.POLL_SECONDS):
             state = _disconnected_state(volumes_host.read_status(resource, device))
             if not state:
                 return ""
@@ -193,8 +194,7 @@ def verify(resource: str, device: str, timeout: float) -> Volume:
     """
     if not _is_verifying(volumes_host.read_status(resource, device)):
         volumes_host.run("drbdadm", "verify", resource)
-    volume = volumes_host.read_status(resource, device)
-    for _ in volumes_host.poll(timeout):
+    for _ in Attempts(timeout, volumes_host.POLL_SECONDS):
         volume = volumes_host.read_status(resource, device)
         if not _is_verifying(volume):
             break
@@ -222,8 +222,7 @@ def resync_differences(resource: str, device: str, timeout: float) -> Volume:
         file.flush()
         os.fsync(file.fileno())
     volumes_host.run("drbdadm", "connect", resource)
-    volume = volumes_host.read_status(resource, device)
-    for _ in volumes_host.poll(timeout):
+    for _ in Attempts(timeout, volumes_host.POLL_SECONDS):
         volume = volumes_host.read_status(resource, device)
         if not volume.out_of_sync_kib and not volume.replication_problems():
             break

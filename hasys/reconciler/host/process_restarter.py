@@ -8,12 +8,11 @@ import signal
 from collections.abc import Callable
 from pathlib import Path
 
-import anyio
-
 from hasys.linux import syscalls
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util.role_lock import ProcessIdentity, RoleLock
+from hasys.util.waiting import Attempts
 
 POLL_SECONDS = 0.05
 """The interval between checks for the new process."""
@@ -54,19 +53,17 @@ class ProcessRestarter:
                 )
             )
         self._send(old, signal.SIGTERM)
-        with anyio.move_on_after(RESTART_TIMEOUT_SECONDS):
-            kill_at = anyio.current_time() + KILL_GRACE_SECONDS
-            while (current := lock.recorded_holder()) in (None, old):
-                if current == old and anyio.current_time() >= kill_at:
-                    self._send(old, signal.SIGKILL)
-                await anyio.sleep(POLL_SECONDS)
-            assert current is not None
-            return msg(
-                "agent.process_replaced",
-                "pid {old_pid} exited and was replaced by pid {new_pid}",
-                old_pid=old.pid,
-                new_pid=current.pid,
-            )
+        async for elapsed in Attempts(RESTART_TIMEOUT_SECONDS, POLL_SECONDS):
+            current = lock.recorded_holder()
+            if current == old and elapsed >= KILL_GRACE_SECONDS:
+                self._send(old, signal.SIGKILL)
+            elif current is not None and current != old:
+                return msg(
+                    "agent.process_replaced",
+                    "pid {old_pid} exited and was replaced by pid {new_pid}",
+                    old_pid=old.pid,
+                    new_pid=current.pid,
+                )
         raise Refused(
             msg(
                 "agent.process_not_replaced",

@@ -30,6 +30,7 @@ from hasys.resources.application.service_restart_supervisor import SupervisedDri
 from hasys.resources.driver import Driver, ResourceInstance, TemporaryError
 from hasys.util.certificate_validity import read_key_generation
 from hasys.util.tls import node_name, peer_key_generation, tls_context
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -179,16 +180,14 @@ class TunnelService:
     async def _connect(self, group: str, move: Move) -> TLSStream:
         """Connect to the new node at any of its addresses. It may open its port only when it learns of the move."""
         spec = self._cache.nodes.get(move.destination, pb.Node()).spec
-        deadline = anyio.current_time() + READY_TIMEOUT_SECONDS
         error: BaseException = TimeoutError()
-        while anyio.current_time() < deadline:
+        async for _ in Attempts(READY_TIMEOUT_SECONDS, RETRY_SECONDS):
             for address in spec.addresses:
                 try:
                     with anyio.fail_after(HANDSHAKE_TIMEOUT_SECONDS):
                         return await self._connect_to(address, spec.lease_port, group, move.destination)
                 except (HasysError, *_STREAM_ERRORS) as e:
                     error = e
-            await anyio.sleep(RETRY_SECONDS)
         raise _tunnel_error(move, error)
 
     async def _connect_to(self, address: str, port: int, group: str, node: str) -> TLSStream:
@@ -256,10 +255,9 @@ class TunnelService:
 
     async def _wait_for_migrator(self, group: str, resource: str, move: Move) -> Migrator:
         """Return the migrator that expects this move. The old node may learn of the move before this one does."""
-        with anyio.move_on_after(READY_TIMEOUT_SECONDS):
-            while (migrator := self._find_migrator(group, resource, move)) is None:  # noqa: ASYNC110
-                await anyio.sleep(RETRY_SECONDS)
-            return migrator
+        async for _ in Attempts(READY_TIMEOUT_SECONDS, RETRY_SECONDS):
+            if (migrator := self._find_migrator(group, resource, move)) is not None:
+                return migrator
         raise TemporaryError(
             msg("migration.not_expected", "no move of {group} from {node} is expected", group=group, node=move.source)
         )

@@ -12,12 +12,11 @@ from collections.abc import Iterator
 from glob import glob
 from pathlib import Path
 
-import anyio
-
 from hasys.linux import cgroup
 from hasys.linux.procfs import stat
 from hasys.model.coded_messages import join_texts, msg
 from hasys.resources.driver import PermanentError, TemporaryError
+from hasys.util.waiting import Attempts
 
 AGENT_DIR = "agent"
 GROUPS_DIR = "groups"
@@ -129,24 +128,21 @@ class Cgroup:
         The method polls with increasing delays, because cgroup.events signals changes only through POLLPRI, which event
         loops do not support.
         """
-        started_at = anyio.current_time()
-        delay = 0.0005
-        while self.is_populated():
-            self.kill()
-            if anyio.current_time() >= started_at + allow_hung_after and not self.is_alive():
+        async for elapsed in Attempts(timeout, 0.05, first_interval=0.0005):
+            if not self.is_populated():
+                self.remove()
                 return
-            if anyio.current_time() >= started_at + timeout:
-                raise TemporaryError(
-                    msg(
-                        "application.survived_kill",
-                        "still present after SIGKILL: {processes}",
-                        processes=join_texts(", ", _describe_processes(self.pids()))
-                        or msg("application.unknown_process", "unknown process"),
-                    )
-                )
-            await anyio.sleep(delay)
-            delay = min(delay * 2, 0.05)
-        self.remove()
+            self.kill()
+            if elapsed >= allow_hung_after and not self.is_alive():
+                return
+        raise TemporaryError(
+            msg(
+                "application.survived_kill",
+                "still present after SIGKILL: {processes}",
+                processes=join_texts(", ", _describe_processes(self.pids()))
+                or msg("application.unknown_process", "unknown process"),
+            )
+        )
 
     def remove(self) -> None:
         """Remove the directory and its descendants, except those that contain processes."""

@@ -11,10 +11,9 @@ import os
 from contextlib import suppress
 from typing import NamedTuple
 
-import anyio
-
 from hasys.linux.procfs import read_value
 from hasys.resources.application.cgroup import Cgroup
+from hasys.util.waiting import Attempts
 
 DEFAULT_GRACE_SECONDS = 10.0
 """The time between the stop signal and SIGKILL when no setting specifies one."""
@@ -27,19 +26,17 @@ class _ProcessInfo(NamedTuple):
 
 async def signal_and_wait_for_exit(cgroup: Cgroup, signum: int, timeout: float) -> bool:
     """Send the signal and wait for every process that does not ignore it. Return False on a timeout."""
-    deadline, signalled, delay = anyio.current_time() + timeout, set[int](), 0.0005
-    while (procs := _live_processes(cgroup, signum)) and any(proc.accepts_signal for proc in procs.values()):
-        remaining = deadline - anyio.current_time()
-        if remaining <= 0:
-            return False
+    signalled = set[int]()
+    async for _ in Attempts(timeout, 0.05, first_interval=0.0005):
+        procs = _live_processes(cgroup, signum)
+        if not any(proc.accepts_signal for proc in procs.values()):
+            return True
         for pid, proc in procs.items():
             if pid not in signalled and not (proc.parent in procs and procs[proc.parent].accepts_signal):
                 signalled.add(pid)
                 with suppress(ProcessLookupError):
                     os.kill(pid, signum)
-        await anyio.sleep(min(delay, remaining))
-        delay = min(delay * 1.3, 0.05)
-    return True
+    return False
 
 
 def _live_processes(cgroup: Cgroup, signum: int) -> dict[int, _ProcessInfo]:

@@ -26,6 +26,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.os_user_lookup import Account, AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError
+from hasys.util.waiting import Attempts
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 LAUNCHER_SCRIPT = (
@@ -222,10 +223,11 @@ async def wait_until_reaped(pids: Iterable[int]) -> None:
     Programs such as mysqld_safe and PostgreSQL check by PID whether their previous process is alive. They take a zombie
     for a live process and refuse to start.
     """
-    deadline, zombies = anyio.current_time() + REAP_TIMEOUT_SECONDS, set(pids)
-    while zombies and anyio.current_time() < deadline:
+    zombies = set(pids)
+    async for _ in Attempts(REAP_TIMEOUT_SECONDS, 0.005):
         zombies = {pid for pid in zombies if (info := stat(pid)) and info.state == "Z"}
-        await anyio.sleep(0.005 if zombies else 0)
+        if not zombies:
+            return
 
 
 def describe_exit(code: int | None) -> str:

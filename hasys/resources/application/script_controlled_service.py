@@ -26,6 +26,7 @@ from hasys.resources.application.service_interface import (
     build_command,
 )
 from hasys.resources.driver import PermanentError, State, TemporaryError
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2
 
 EXIT_NOT_RUNNING = 7
@@ -148,12 +149,15 @@ class ScriptedService(Service):
         For example, pg_ctl gives up after a minute while the database continues its recovery. The service has until
         ``deadline``, as long as the status script reports that it is starting.
         """
-        while self._config.status is not None and self.paths.cgroup.is_populated() and anyio.current_time() < deadline:
+        timeout = deadline - anyio.current_time()
+        async for elapsed in Attempts(timeout, min(self._config.interval, MAX_POLL_SECONDS)):
+            # A status script that started at the deadline would exceed the start timeout.
+            if self._config.status is None or not self.paths.cgroup.is_populated() or elapsed >= timeout:
+                break
             failure = await self._run_script(self._config.status, "status")
             if failure is None or not failure.is_starting:
                 return failure is None
             self._set_status(State.STARTING, _starting_message(failure))
-            await anyio.sleep(min(self._config.interval, MAX_POLL_SECONDS))
         return False
 
     async def _stop_leftover_processes(self) -> bool:

@@ -36,6 +36,7 @@ from hasys.resources.ocf_promotable import shared_state
 from hasys.resources.ocf_promotable.instance import BARRIER_SECONDS, PROMOTED_CODES, UNPROMOTED_CODES, Instance
 from hasys.resources.ocf_promotable.shared_state import CURRENT, OUTDATED, RESTARTED, notify
 from hasys.resources.ocf_promotable.standbys import Standbys
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 ELECTION_RETRY_SECONDS = 1.0
@@ -369,22 +370,22 @@ class PromotableDriver(Driver):
     async def _wait_for_approval(self) -> None:
         """Wait until the resource agent allows the promotion. Raise ``PermanentError`` if it prefers another node."""
         timeout = await self._service.timeout_of("promote")
-        deadline = anyio.current_time() + timeout
-        while not (choice := await self._run_election()):
-            if anyio.current_time() >= deadline:
-                raise PermanentError(
-                    msg(
-                        "promotable.not_approved",
-                        "the resource agent allowed no promotion within {seconds:g} s; to promote this instance "
-                        "anyway, run 'hasys failover {group} --force --accept-loss --to {node}'",
-                        seconds=timeout,
-                        group=self.context.instance.group,
-                        node=self._node,
-                    )
-                )
+        async for _ in Attempts(timeout, ELECTION_RETRY_SECONDS):
+            if choice := await self._run_election():
+                break
             waiting = msg("promotable.waiting_for_approval", "waiting until the resource agent allows the promotion")
             self.set_state(State.STARTING, waiting)
-            await anyio.sleep(ELECTION_RETRY_SECONDS)
+        else:
+            raise PermanentError(
+                msg(
+                    "promotable.not_approved",
+                    "the resource agent allowed no promotion within {seconds:g} s; to promote this instance "
+                    "anyway, run 'hasys failover {group} --force --accept-loss --to {node}'",
+                    seconds=timeout,
+                    group=self.context.instance.group,
+                    node=self._node,
+                )
+            )
         if choice != self._node:
             await self._state.change(lambda state: setattr(state, "chosen", choice))
             raise PermanentError(self._state.record.find_obstacle(self._node))

@@ -18,6 +18,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.virtual_ip.tcp_reset import reset_connection
+from hasys.util.waiting import Attempts
 
 TIMEOUT_SECONDS = 5.0
 """The timeout for a command."""
@@ -54,9 +55,9 @@ class AdminConsole:
 
     async def wait_for_transactions(self, timeout: float) -> int:
         """Wait until a paused PgBouncer has no running transaction, and return how many are left after ``timeout``."""
-        deadline = anyio.current_time() + timeout
-        while (count := (await self._count_servers())["active"]) and anyio.current_time() < deadline:  # noqa: ASYNC110
-            await anyio.sleep(POLL_SECONDS)
+        async for _ in Attempts(timeout, POLL_SECONDS):
+            if not (count := (await self._count_servers())["active"]):
+                break
         return count
 
     async def resume(self) -> None:

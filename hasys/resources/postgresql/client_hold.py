@@ -13,10 +13,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
-import anyio
-
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
+from hasys.util.waiting import Attempts
 
 HOLD_REQUEST_NAME = "hasys holds clients"
 """The application name of a session that asks the poolers to hold their clients."""
@@ -54,8 +53,7 @@ async def hold_clients(session: Session) -> AsyncIterator[None]:
 
 
 async def _wait_for_poolers(session: Session) -> None:
-    requested_at = anyio.current_time()
-    while (timeout := await session.query_value(_PAUSE_TIMEOUT_QUERY, timeout=QUERY_TIMEOUT_SECONDS)) is not None:
-        if anyio.current_time() > requested_at + timeout + REACTION_SECONDS:
+    async for _ in (attempts := Attempts(REACTION_SECONDS, POLL_SECONDS)):
+        if (timeout := await session.query_value(_PAUSE_TIMEOUT_QUERY, timeout=QUERY_TIMEOUT_SECONDS)) is None:
             return
-        await anyio.sleep(POLL_SECONDS)
+        attempts.timeout = timeout + REACTION_SECONDS

@@ -21,6 +21,7 @@ from hasys.resources.postgresql.control_data import format_lsn
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
 from hasys.resources.postgresql.remote_primary_queries import UpstreamUnavailable
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.util.waiting import Attempts
 
 TIMEOUT_SECONDS = 30.0
 """The time for which the standbys of a quorum may stay unreachable, or the transfer of WAL may make no progress."""
@@ -143,14 +144,16 @@ async def _fetch_wal(
     context.settings.write_standby_settings(**settings, primary_conninfo=conninfo, primary_slot_name="")
     context.server.reload()
     try:
-        progress_at = unblocked_at = anyio.current_time()
-        while position < target and anyio.current_time() < progress_at + timeout:
-            await anyio.sleep(POLL_SECONDS / 5)
+        unblocked_at = 0.0
+        async for elapsed in (attempts := Attempts(timeout, POLL_SECONDS / 5)):
             previous, position = position, await session.query_value(f"select {_POSITION}")
+            if position >= target:
+                break
             if position > previous:
-                progress_at = unblocked_at = anyio.current_time()
-            elif anyio.current_time() > unblocked_at + READER_GRACE_SECONDS:
-                unblocked_at = anyio.current_time()  # Streaming begins only when the local WAL has been replayed.
+                attempts.end_in(timeout)
+                unblocked_at = elapsed
+            elif elapsed > unblocked_at + READER_GRACE_SECONDS:
+                unblocked_at = elapsed  # Streaming begins only when the local WAL has been replayed.
                 await session.query("select pg_wal_replay_resume()")
                 await session.query(_TERMINATE_READERS)
     finally:

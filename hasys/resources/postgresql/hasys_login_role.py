@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
-
-import anyio
 
 from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import DATABASE, ROLE, matches_password, scram_verifier
 from hasys.resources.postgresql.sql_session import QUERY_TIMEOUT_SECONDS, QueryFailed
+from hasys.util.waiting import Attempts
 
 _ROLE_QUERY = """
 select coalesce(rolpassword, '') as password,
@@ -39,14 +39,15 @@ async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
     :func:`repair_access` restores the role on a primary. ``hosts`` are the addresses of the other replicas. Raise
     ``QueryFailed`` on failure.
     """
-    server, deadline = context.server, anyio.current_time() + QUERY_TIMEOUT_SECONDS
-    while True:
+    server = context.server
+    async for elapsed in Attempts(math.inf, RETRY_SECONDS):  # Another attempt follows each repair, however slow.
         try:
-            return await server.reconnect_unprivileged_sessions()
+            await server.reconnect_unprivileged_sessions()
+            return
         except QueryFailed as e:
             if not e.sqlstate.startswith(ACCESS_DENIED_SQLSTATES):
                 raise
-            if anyio.current_time() > deadline:
+            if elapsed > QUERY_TIMEOUT_SECONDS:
                 server.set_login_role(ROLE)
                 raise QueryFailed(
                     msg(
@@ -58,7 +59,6 @@ async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
             await context.cluster.threads.run(context.settings.write_access_rules, hosts, context.cluster.user)
             server.set_login_role(context.cluster.user)
         server.reload()
-        await anyio.sleep(RETRY_SECONDS)
 
 
 async def repair_access(context: ReplicaContext, peers: Iterable[Peer]) -> None:

@@ -7,6 +7,7 @@ first. At every moment the store therefore promises no more than PostgreSQL enfo
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -42,6 +43,7 @@ from hasys.resources.postgresql.standby_selection import (
     select_standbys,
 )
 from hasys.resources.postgresql.synchronous_standby_names import PrimarySnapshot, SyncStandbyNames, format_standby_names
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.2
@@ -122,13 +124,13 @@ class SyncReplication:
         Someone may have terminated all sessions and used up their connection slots, which is no reason to stop the
         server.
         """
-        deadline = anyio.current_time() + RECONNECT_TIMEOUT_SECONDS
-        while True:
+        async for _ in (attempts := Attempts(math.inf, POLL_SECONDS)):
             try:
-                return await self.resume_after_agent_restart()
+                await self.resume_after_agent_restart()
+                return
             except QueryFailed as e:
                 if not self._context.server.is_running() or (
-                    anyio.current_time() > deadline and not e.may_serve_others
+                    attempts.elapsed > RECONNECT_TIMEOUT_SECONDS and not e.may_serve_others
                 ):
                     raise
                 self._commit_wait.reset()
@@ -136,7 +138,6 @@ class SyncReplication:
                 if e.sqlstate.startswith(ACCESS_DENIED_SQLSTATES):
                     with suppress(QueryFailed):
                         await repair_access(self._context, self._peers())
-            await anyio.sleep(POLL_SECONDS)
 
     async def _reconcile_forever(self) -> None:
         while True:
@@ -193,14 +194,13 @@ class SyncReplication:
 
     async def _wait_until_streaming(self, standbys: StandbySet) -> bool:
         """Wait until the standbys stream under the names of their nodes. Return False if one seems to be down."""
-        stall, deadline = pin.StallDetector(), anyio.current_time() + RECONNECT_TIMEOUT_SECONDS
-        while anyio.current_time() < deadline:
+        stall = pin.StallDetector()
+        async for _ in Attempts(RECONNECT_TIMEOUT_SECONDS, POLL_SECONDS):
             snapshot = await self._sync_names.query_replication_state()
             if set(standbys.names) <= {standby.name for standby in snapshot.standbys if standby.streams}:
                 return True
             if stall.is_stalled(snapshot, anyio.current_time()):
                 break
-            await anyio.sleep(POLL_SECONDS)
         return False
 
     def _policy(self) -> Policy:

@@ -17,8 +17,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import anyio
-
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux.drbd import VolumeDown
 from hasys.model.coded_messages import concat, msg
@@ -27,6 +25,7 @@ from hasys.model.errors import HasysError
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.in_sync_replicas import InSyncRecorder
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2
 
 RETRY_SECONDS = 0.5
@@ -67,18 +66,9 @@ class DrbdReplica:
 
         Raise :class:`PermanentError` on failure.
         """
-        deadline = anyio.current_time() + self._timeout
-        while error := await self._try_promote():
-            if anyio.current_time() >= deadline:
-                raise PermanentError(
-                    msg(
-                        "replicated_volume.promote_timeout",
-                        "cannot promote {resource} within {seconds:g} s: {error}",
-                        resource=self.resource,
-                        seconds=self._timeout,
-                        error=error,
-                    )
-                )
+        async for _ in Attempts(self._timeout, RETRY_SECONDS):
+            if not (error := await self._try_promote()):
+                break
             on_wait(
                 msg(
                     "replicated_volume.waiting_to_promote",
@@ -87,7 +77,16 @@ class DrbdReplica:
                     reason=error,
                 )
             )
-            await anyio.sleep(RETRY_SECONDS)
+        else:
+            raise PermanentError(
+                msg(
+                    "replicated_volume.promote_timeout",
+                    "cannot promote {resource} within {seconds:g} s: {error}",
+                    resource=self.resource,
+                    seconds=self._timeout,
+                    error=error,
+                )
+            )
         if self._recorder is not None:  # Before anything is written that only this replica has.
             try:
                 await self._recorder.update(await self._drbd.status(self.resource, self._device))

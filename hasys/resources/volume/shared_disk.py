@@ -38,6 +38,7 @@ from hasys.resources.driver import (
 )
 from hasys.resources.volume.mounts import MountManager
 from hasys.resources.volume.replicated_volume import DrbdReplica
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2
 
 POLL_SECONDS = 1.0
@@ -410,18 +411,18 @@ class SharedDiskDriver(Driver):
         mount(8) reports "busy" both when a process is probing the device and when another node has it mounted. The
         second case takes longer, because of ext4's multi-mount protection.
         """
-        deadline = anyio.current_time() + duration_field_seconds(self._spec, "mount_timeout")
-        while True:
+        async for _ in Attempts(duration_field_seconds(self._spec, "mount_timeout"), BUSY_RETRY_SECONDS):
             started_at = anyio.current_time()
             try:
                 await self._run_tool(self._mount_command, "mount_timeout", (0,))
                 return
-            except DeviceBusy:
-                if await self._mounts.describe_claim(self._device) or anyio.current_time() > deadline:
+            except DeviceBusy as e:
+                if await self._mounts.describe_claim(self._device):
                     raise
                 if anyio.current_time() - started_at > MMP_CHECK_SECONDS:
                     raise PermanentError(self._multi_mount_protection_message) from None
-            await anyio.sleep(BUSY_RETRY_SECONDS)
+                error = e
+        raise error
 
     # ------------------------------------------------------------------------------------------------ monitoring
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from hasys.model.coded_messages import msg, restore_codes
+from hasys.util.waiting import Attempts
 from hasys.workflows.installation.preflight import supports_new_features
 
 if TYPE_CHECKING:
@@ -21,12 +21,12 @@ async def describe_breaking_differences(client: Client, node: str, groups: Seque
     """Return a message for each group in which the node has breaking differences that are not accepted."""
     if not groups or not await supports_new_features(client):
         return []
-    deadline = asyncio.get_running_loop().time() + REPORT_TIMEOUT_SECONDS
-    for group in groups:
-        while await _is_report_pending(client, group, node):
-            if asyncio.get_running_loop().time() >= deadline:
-                break
-            await asyncio.sleep(_POLL_SECONDS)
+    pending = groups
+    async for _ in Attempts(REPORT_TIMEOUT_SECONDS, _POLL_SECONDS):
+        while pending and not await _is_report_pending(client, pending[0], node):
+            pending = pending[1:]
+        if not pending:
+            break
     return [
         msg(
             "member_workflow.node_differs",

@@ -2,38 +2,35 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import msg
 from hasys.model.errors import TimedOut, Unavailable
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.progress import ProgressCallback
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
-_POLL_SECONDS = 0.2
 _REPORT_DELAY_SECONDS = 3.0
 """How long the change must wait for the same thing before that is reported."""
 
 
 async def wait_for_policy_change(client: Client, timeout: float, on_progress: ProgressCallback) -> api.ClusterView:
     """Return the state of the cluster once no change is in progress. Raises ``TimedOut``; the change then continues."""
-    clock = asyncio.get_running_loop().time
-    deadline, change, since, reported = clock() + timeout, "", clock(), ""
-    while clock() < deadline:
+    change, since, reported = "", 0.0, ""
+    async for elapsed in Attempts(timeout):
         with suppress(Unavailable):
             cluster = (await client.status()).cluster
             if cluster.quorum and not cluster.policy_change:
                 return cluster
             if cluster.policy_change != change:
-                change, since = get_prose(cluster, "policy_change"), clock()
-        if change != reported and clock() > since + _REPORT_DELAY_SECONDS:
+                change, since = get_prose(cluster, "policy_change"), elapsed
+        if change != reported and elapsed > since + _REPORT_DELAY_SECONDS:
             on_progress(reported := change)
-        await asyncio.sleep(_POLL_SECONDS)
     raise TimedOut(
         msg(
             "policy_workflow.timed_out",

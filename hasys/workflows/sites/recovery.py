@@ -7,7 +7,6 @@ takes the path of the client settings instead of a client.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
@@ -18,6 +17,7 @@ from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.progress import with_timeout
 
@@ -154,11 +154,9 @@ async def _poll_member_status(
 
     The member's store may be restarting because another operator has just ordered a takeover there.
     """
-    deadline = time.monotonic() + timeout
-    while (response := await _fetch_member_status(context_path, endpoints)) is None:
-        if time.monotonic() >= deadline:
+    async for _ in Attempts(timeout):
+        if (response := await _fetch_member_status(context_path, endpoints)) is not None:
             break
-        await asyncio.sleep(_POLL_SECONDS)
     return response
 
 

@@ -13,6 +13,7 @@ from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
+from hasys.util.waiting import Attempts, poll_async
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
@@ -95,20 +96,20 @@ def should_stay_stopped(group: api.GroupView) -> bool:
 
 async def _sync_replicas(cluster: Client, target: str) -> None:
     """Bring the replicas at the site in sync while the groups still run. Raises ``Refused`` after a timeout."""
-    clock = asyncio.get_running_loop().time
-    deadline = clock() + SYNC_TIMEOUT_SECONDS
-    while True:
+
+    async def explain() -> str:
         try:
-            obstacles = join_texts("; ", get_prose(await cluster.move_site(target, prepare=True), "waits"))
+            return join_texts("; ", get_prose(await cluster.move_site(target, prepare=True), "waits"))
         except (Conflict, Unavailable, Unknown) as error:
-            obstacles = str(error)
-        if not obstacles:
-            return
-        if clock() >= deadline:
-            raise Refused(
-                msg("site_switchover.not_ready", "cannot move yet, and nothing was stopped: {reason}", reason=obstacles)
-            )
-        await asyncio.sleep(_POLL_SECONDS)
+            return str(error) or repr(error)
+
+    await poll_async(explain, SYNC_TIMEOUT_SECONDS, error=_not_ready_error)
+
+
+def _not_ready_error(reason: str) -> Refused:
+    return Refused(
+        msg("site_switchover.not_ready", "cannot move yet, and nothing was stopped: {reason}", reason=reason)
+    )
 
 
 async def plan_site_switchover(cluster: Client, site: str) -> SiteSwitchoverPlan:
@@ -140,9 +141,8 @@ async def plan_site_switchover(cluster: Client, site: str) -> SiteSwitchoverPlan
                 site=site_name or FIRST_SITE_LABEL,
             )
         )
-    clock, obstacles = asyncio.get_running_loop().time, dict[str, str]()
-    deadline = clock() + _READY_TIMEOUT_SECONDS
-    while True:
+    obstacles: dict[str, str] = {}
+    async for _ in Attempts(_READY_TIMEOUT_SECONDS):
         for node in sorted(site_nodes, key=lambda node: (node.state != "Ready", node.name != site)):
             try:
                 response = await cluster.move_site(node.name, plan=True)
@@ -152,15 +152,7 @@ async def plan_site_switchover(cluster: Client, site: str) -> SiteSwitchoverPlan
             if not response.waits:
                 return SiteSwitchoverPlan(status, node, dict(response.destinations))
             obstacles[node.name] = join_texts("; ", get_prose(response, "waits"))
-        if clock() >= deadline:
-            raise Refused(
-                msg(
-                    "site_switchover.not_ready",
-                    "cannot move yet, and nothing was stopped: {reason}",
-                    reason=next(iter(obstacles.values())),
-                )
-            )
-        await asyncio.sleep(_POLL_SECONDS)
+    raise _not_ready_error(next(iter(obstacles.values())))
 
 
 async def _stop_groups_and_move_leadership(

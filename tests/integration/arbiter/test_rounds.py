@@ -213,7 +213,7 @@ def test_doctor_checks_that_running_nodes_read_each_other(
     run_rounds(0)
     if is_cached:
         nodes[1].runner._rounds.detector.on_stale_read()
-    monkeypatch.setattr("hasys.node.doctor.arbiter.time.sleep", run_rounds)
+    monkeypatch.setattr("hasys.util.waiting.clock.sleep", run_rounds)
     assert doctor.check_sharing(nodes[0].slot, LIMIT_SECONDS).state == (BAD if is_cached else GOOD)
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import logging
-import os
 import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING
@@ -21,6 +20,7 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.postgresql.patroni_checks import DEFAULT_PORT, EndpointSettings
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX
+from hasys.util.files import PUBLIC_MODE, replace_file
 
 if TYPE_CHECKING:
     from hasys.reconciler.replicas.postgresql.manager import ManagedReplica, PostgresContext
@@ -83,8 +83,7 @@ class PatroniChecksSupervisor:
             return
         if settings != self._written:  # The file is in memory, below /run.
             self._file.parent.mkdir(mode=0o700, exist_ok=True)
-            self._file.with_suffix(".new").write_text(json.dumps(asdict(settings)))
-            os.replace(self._file.with_suffix(".new"), self._file)
+            replace_file(self._file, json.dumps(asdict(settings)).encode(), PUBLIC_MODE, durable=False)
             self._written = settings
         if self._cgroup.is_populated() or anyio.current_time() < self._start_at:
             return

@@ -21,6 +21,7 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.sql_session import Session
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 FIRST_RETRY_SECONDS, MAX_RETRY_SECONDS = 60.0, 3600.0
@@ -193,8 +194,7 @@ class BackupRunner:
 
     async def _choose_standby(self) -> tuple[str, pb.PostgreSQLBackupSource] | None:
         """Return a standby at this site that serves its files, and prefer one that no commit waits for."""
-        deadline = anyio.current_time() + STANDBY_WAIT_SECONDS
-        while True:
+        async for _ in Attempts(STANDBY_WAIT_SECONDS, role_loop.POLL_SECONDS):
             reports, local = self._state.get_reports(), {peer.name for peer in self._peers() if not peer.is_remote}
             streaming = {n: r for n, r in reports.items() if n in local and r.state in STREAMING_STATES}
             connected = await self._connected_standbys()
@@ -202,9 +202,9 @@ class BackupRunner:
             if serving:
                 node = min(serving, key=lambda name: (streaming[name].state == ReplicaState.IN_SYNC, name))
                 return node, streaming[node].postgresql.backup.source
-            if not connected & local or anyio.current_time() >= deadline:
-                return None
-            await anyio.sleep(role_loop.POLL_SECONDS)
+            if not connected & local:
+                break
+        return None
 
     async def _connected_standbys(self) -> set[str]:
         """Return the standbys that stream now. The last report of a node that is down still says that it does."""
