@@ -7,6 +7,7 @@ carries them out.
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Collection, Iterable
 from contextlib import suppress
@@ -14,7 +15,7 @@ from dataclasses import replace
 
 from hasys.config import SAFE, NodeConfig
 from hasys.config.policy_mode import Mode, StepNumber
-from hasys.guard import clone_detection, two_node_takeover, undelivered_reports
+from hasys.guard import agent_restart, clone_detection, two_node_takeover, undelivered_reports
 from hasys.guard.address_filter import FilterError
 from hasys.guard.address_filter_controller import FilterController
 from hasys.guard.arbiter_disk import Arbiter
@@ -79,6 +80,7 @@ class Guard:
         self.agent_connected = False
         self.agent_seen_at = deps.clock()
         """When the agent last showed that it is responsive."""
+        self.agent_connected_at = -math.inf
         self.networks: tuple[InterfaceFault, ...] | None = None  # None until an agent reports them
         self.releasing: set[str] = set()
         """The groups whose release has started. Their addresses stay blocked until their next plan."""
@@ -401,7 +403,7 @@ class Guard:
         self._node_problem = self.deps.node_problem()
         self.apply(self.filters.buckets.open_all_buckets_if_alone(self.now(), self.takeover.owns_whole_farm))
         unresponsive_for = self.now() - self.agent_seen_at
-        if unresponsive_for > self.deps.agent_grace and self.persistent_state.held:
+        if unresponsive_for > self.deps.agent_grace and self.persistent_state.held and not self._is_agent_restarting():
             self.apply(
                 self.deps.holder.revoke_all_groups(
                     msg(
@@ -412,6 +414,10 @@ class Guard:
                 )
             )
         self.deps.loop.call_at(self.now() + PING_INTERVAL_SECONDS, self._ping_agent)
+
+    def _is_agent_restarting(self) -> bool:
+        announced_at = self.deps.agent_restart_announced_at()
+        return self.agent_connected_at < announced_at <= self.now() < announced_at + agent_restart.GRACE_SECONDS
 
     def _check_for_clones(self, detector: CloneDetector) -> None:
         if detector is not self._clone_detector:

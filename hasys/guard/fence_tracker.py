@@ -79,6 +79,8 @@ class FenceTracker:
             self._deps.push(
                 {"event": "revoked", "group": target.plan.group, "epoch": target.plan.epoch, "reason": reason}
             )
+        if held := [target.plan.group for target in targets if target.permitted]:
+            self._deps.log(f"giving up {', '.join(held)}: {reason}")
 
     def _advance_fence_job(self, job: FenceJob) -> None:
         if self.emergency_reset.reset_if_overdue(job):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
@@ -103,3 +104,7 @@ class GuardDependencies:
     """Saves the end of the lease for the next guard of this boot."""
     node_problem: Callable[[], str] = lambda: ""
     """Returns any problem of this node that does not affect the guard. Keep-alives report it."""
+    agent_restart_announced_at: Callable[[], float] = lambda: -math.inf
+    """Returns when a restart of the agent was last announced (:mod:`hasys.guard.agent_restart`)."""
+    log: Callable[[str], None] = lambda line: None
+    """Writes a line to the log without waiting for it."""

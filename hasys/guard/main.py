@@ -20,6 +20,7 @@ from pathlib import Path
 import hasys
 from hasys.config import NodeConfig
 from hasys.guard import (
+    agent_restart,
     crash_log,
     emergency_reset,
     filtered_address_list_file,
@@ -147,6 +148,7 @@ class GuardProcess:
         lease_end_file = emergency_reset.LeaseEndFile(config.run_dir)
         holder.previous_lease_end = lease_end_file.read(self.clock())
         source = NodePolicySource(config, self.loop, self.route)
+        log_writer = worker_thread.WorkerThread("log", self.loop, self._log, lambda error: None)  # A journal can stall.
         deps = GuardDependencies(
             cluster=config.cluster_id,
             node=config.name,
@@ -183,6 +185,8 @@ class GuardProcess:
             reset_machine=emergency_reset.reset_machine
             if config.last_resort and has_capability(emergency_reset.CAP_SYS_BOOT)
             else None,
+            agent_restart_announced_at=lambda: agent_restart.announced_at(config.run_dir),
+            log=lambda line: log_writer.submit(line, lambda result: None),
             save_lease_end=lease_end_file.write,
             save_filtered=filtered_address_list_file.AddressSaver(
                 worker_thread.start_file_writer(config.data_dir / "gated", self.loop), self.saved_addresses
@@ -263,7 +267,7 @@ class GuardProcess:
             formatted = format_json_line(
                 time.time(), "INFO", "guard", line, source=LogSource("guard", self.config.name)
             )
-        print(formatted, file=sys.stderr, flush=True)  # noqa: T201
+        os.write(sys.stderr.fileno(), f"{formatted}\n".encode(errors="replace"))  # print() would hold a lock.
 
     def _notify_alive(self, notifier: Notifier, message: str = READY) -> None:
         """Notify systemd or the hasys supervisor that the loop is running, and hand it the watchdog descriptor.

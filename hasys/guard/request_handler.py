@@ -147,7 +147,8 @@ class RequestHandler:
         if self._channel.agent is not None and self._channel.agent is not connection:
             self._channel.agent.close()
         self._channel.agent = connection
-        guard.agent_connected, guard.agent_seen_at = True, guard.now()
+        guard.agent_connected = True
+        guard.agent_connected_at = guard.agent_seen_at = guard.now()
         if hello.networks is not None:
             guard.set_network_faults(hello.networks)
         guard.state.save_or_raise(

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, TypeVar
 import hasys
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.guard import agent_restart
 from hasys.guard.guard_restart_watchdog import BACK, READY
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import join_texts, msg
@@ -235,6 +236,8 @@ def restart_role(config: NodeConfig, role: str) -> None:
 
     In a two-node cluster the guard needs no stand-in, because the other node does not take over that quickly.
     """
+    if role == "agent":
+        agent_restart.announce(config.run_dir)
     with _fallback_fencing_process(config) if role == "guard" and not config.policy else nullcontext():
         systemd.restart(f"hasys-{config.instance}-{role}.service")
 

@@ -8,6 +8,7 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import click
@@ -15,6 +16,7 @@ import pytest
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.guard import agent_restart
 from hasys.model.errors import Refused, TimedOut, Unreached
 from hasys.node.installation import upgrade_restart
 from hasys.node.installation.upgrade_restart import (
@@ -282,6 +284,17 @@ def test_installation_is_verified_before_any_process_stops(monkeypatch: pytest.M
         match=pattern("renew.installation_broken", output="ModuleNotFoundError: No module named 'hasys.nowhere'"),
     ):
         upgrade_restart.verify_installation()
+
+
+def test_restart_of_agent_is_announced_to_guard_first(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    config, announced = replace(load(cluster_dir / "n1"), run_dir=cluster_dir), list[bool]()
+    monkeypatch.setattr(
+        "hasys.node.installation.upgrade_restart.systemd.restart",
+        lambda unit: announced.append(agent_restart.announced_at(config.run_dir) > 0),
+    )
+    upgrade_restart.restart_role(config, "store")
+    upgrade_restart.restart_role(config, "agent")
+    assert announced == [False, True]
 
 
 @pytest.fixture

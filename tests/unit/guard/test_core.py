@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from hasys.guard import agent_restart
 from hasys.guard.address_filter import FilterModified, LeaseExpired
 from hasys.guard.fence_plan_entries import Address, AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan, StoreEndpoint
@@ -271,6 +272,42 @@ def test_groups_are_fenced_when_agent_is_absent_beyond_grace_period(harness: Gua
         harness.grant(web=(1, 7))
     assert harness.state_file.saved.released_epochs == {"web": 1}
     assert has_message(harness.events("revoked")[0]["reason"], "guard.agent_unresponsive")
+
+
+def seconds_until_fenced_without_agent(harness: GuardHarness) -> float:
+    absent_since = harness.loop.time
+    while harness.address_filter.held and harness.loop.time < absent_since + 2 * agent_restart.GRACE_SECONDS:
+        harness.loop.advance(0.05)
+        harness.grant(web=(1, 7))
+    return harness.loop.time - absent_since
+
+
+@pytest.mark.parametrize(
+    ("announced", "connected", "expected"),
+    [
+        pytest.param(0, -100, agent_restart.GRACE_SECONDS, id="restarting"),
+        pytest.param(-2, -1, TIMING.agent_grace, id="next agent has connected"),
+        pytest.param(-90, -100, TIMING.agent_grace, id="restart never happened"),
+        pytest.param(1000, -100, TIMING.agent_grace, id="time of an earlier boot"),
+    ],
+)
+def test_announced_restart_extends_grace_period_of_agent(
+    harness: GuardHarness, announced: float, connected: float, expected: float
+) -> None:
+    hold_group(harness)
+    now = harness.loop.time
+    harness.guard.deps.agent_restart_announced_at = lambda: now + announced
+    harness.guard.agent_connected_at = now + connected
+    assert seconds_until_fenced_without_agent(harness) == pytest.approx(expected + 0.5, abs=0.6)
+
+
+def test_fence_is_logged_once_with_its_groups_and_reason(harness: GuardHarness) -> None:
+    lines: list[str] = []
+    harness.guard.deps.log = lines.append
+    hold_group(harness)
+    seconds_until_fenced_without_agent(harness)
+    harness.loop.advance(3)
+    assert lines == [f"giving up web: {harness.events('revoked')[0]['reason']}"]
 
 
 def test_address_stays_filtered_until_removed_from_interface(harness: GuardHarness) -> None:

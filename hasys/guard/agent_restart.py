@@ -1,0 +1,30 @@
+"""Announce a planned restart of the agent to the guard, which then waits longer for the next agent.
+
+On a busy machine, a restart can take longer than the grace period that is meant for a failed agent. The announcement is
+a file, so that an older guard ignores it and a restarted guard still sees it.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from contextlib import suppress
+from pathlib import Path
+
+GRACE_SECONDS = 60.0
+"""The time from an announcement within which the next agent must connect."""
+_FILE_NAME = "agent.restart"
+
+
+def announce(run_dir: Path) -> None:
+    """Announce that the agent is about to be restarted. If that fails, the usual grace period applies."""
+    with suppress(OSError):
+        (run_dir / _FILE_NAME).write_text(repr(time.monotonic()))
+
+
+def announced_at(run_dir: Path) -> float:
+    """Return the time of the last announcement on the machine's monotonic clock, or minus infinity."""
+    try:
+        return float((run_dir / _FILE_NAME).read_bytes())
+    except (OSError, ValueError):
+        return -math.inf
