@@ -103,7 +103,7 @@ BUGS = {
     ),
     "no-epoch-jump": Bug(
         "store/backup_restore.py",
-        "assignment.epoch + RECOVERY_JUMP",
+        "assignment.epoch + jump",
         "assignment.epoch + 1",
         "integration/store/test_generations.py integration/store/test_restore.py",
     ),

@@ -348,6 +348,8 @@ class Group:
     """The names in ``record.copies`` whose resource no longer exists."""
     has_directories: bool = False
     """Whether the group has replicated directories."""
+    has_unreplicated_directory: bool = False
+    """Whether no node reports one of them. One that is added to a running group is replicated from the next start."""
     directory_replicas: Mapping[str, DirectoryReplica] = field(default_factory=dict)
     """The replica of those directories on each node. Nodes that have not reported yet are missing."""
     first_copy: str = ""
@@ -355,6 +357,8 @@ class Group:
     seen: GroupObservation = field(default_factory=GroupObservation)
     replicas: Mapping[str, Mapping[str, DatabaseReplica]] = field(default_factory=dict)
     """The PostgreSQL replicas, by resource name and then by node."""
+    volumes: frozenset[str] = frozenset()
+    """The names of the replicated volumes."""
     promotions: Mapping[str, PromotionRecord] = field(default_factory=dict)
     """The records of the promotable resources, by resource name."""
     differences: Mapping[str, str] = field(default_factory=dict)
@@ -365,13 +369,8 @@ class Group:
     compared_with: str = ""
     adoption: GroupAdoption | None = None
 
-    @property
-    def has_data(self) -> bool:
-        """Whether the group has replicated data of any kind."""
-        return self.has_directories or any(name not in self.forgotten for name in self.record.copies)
-
     def outdated_data_reason(self, node: str) -> str:
-        """Return why the data on ``node`` may lack acknowledged writes, or "" if it is complete."""
+        """Return why a database or volume on ``node`` may lack acknowledged writes, or ""."""
         return self.record.outdated_reason(node, self.forgotten)
 
     def with_change_times(self, previous: Group, now: float, version: int) -> Group:

@@ -283,11 +283,11 @@ class GroupRecord:
         records = ((name, record) for name, record in self.copies.items() if name not in ignored)
         return join_texts(
             "; ",
-            (concat(name, ": ", _describe_in_sync(record)) for name, record in records if not record.can_serve(node)),
+            (concat(name, ": ", describe_in_sync(record)) for name, record in records if not record.can_serve(node)),
         )
 
 
-def _describe_in_sync(record: ReplicaRecord) -> str:
+def describe_in_sync(record: ReplicaRecord) -> str:
     if record.standbys:
         names = ", ".join((record.primary, *record.standbys))
         return msg("placement.only_replicas_eligible", "only the replicas on {names} are recent enough", names=names)

@@ -46,6 +46,8 @@ class PromotionRecord:
     elects: bool = False
     faults: Mapping[str, str] = field(default_factory=dict)
     """The error of each instance that reports one."""
+    followed_terms: Mapping[str, int] = field(default_factory=dict)
+    """The last term in which each instance was current."""
 
     @property
     def is_serving(self) -> bool:
@@ -69,7 +71,8 @@ class PromotionRecord:
             reason = msg("promotable.other_chosen", "the resource agent chose the instance on {node}", node=self.chosen)
             return "" if node == self.chosen else reason
         successors = self.successors
-        if node in successors or (not successors and node == self.primary and node in self.restarted):
+        # A site takeover forgets the primary, and rules out all instances but one.
+        if node in successors or (not successors and self.primary in (node, "") and node in self.restarted):
             return ""
         if node in self.current:
             return msg("promotable.vetoed", "the resource agent does not allow its instance to be promoted")

@@ -12,6 +12,7 @@ The entry point is :func:`hasys.placement.decide.decide`. The modules, in a good
 - :mod:`hasys.placement.node_decisions`: the recorded state of nodes.
 - :mod:`hasys.placement.node_conditions`: when a node counts as Ready or lost.
 - :mod:`hasys.placement.node_selection`: which node is selected for a group.
+- :mod:`hasys.placement.replicated_data`: which nodes have a group's data.
 - :mod:`hasys.placement.group_phase` and :mod:`hasys.placement.displayed_node_role`: the status that users see.
 - :mod:`hasys.placement.start_order`: the start order of resources.
 - :mod:`hasys.placement.decision` and :mod:`hasys.placement.decision_builder`: the result, a set of changed records.

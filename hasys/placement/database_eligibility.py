@@ -6,17 +6,13 @@ members are reachable. An asynchronous standby may lack commits, so it takes ove
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import replace
-
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.database_replica_record import ReplicaRecord
-from hasys.model.placement_records import Phase
+from hasys.model.database_replica_record import DatabaseHistory, ReplicaRecord
+from hasys.model.placement_records import Phase, describe_in_sync
 from hasys.placement.node_conditions import condition_of
 
-_STREAMING_STATES = ("Following", "InStep")
-_UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
+UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
 
 
 def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
@@ -31,7 +27,8 @@ def explain_possible_loss(node: str, group: Group, view: ClusterView) -> str:
 
 def is_asynchronous_standby(node: str, group: Group) -> bool:
     """Return whether the node may take over although one of its replicas can lack acknowledged commits."""
-    return any(not record.acknowledgements for _, record in _records_with_standby(node, group))
+    records = (record for name, record in group.record.copies.items() if name not in group.forgotten)
+    return any(node in record.standbys and not record.acknowledgements for record in records)
 
 
 def can_prepare(group: Group, view: ClusterView) -> bool:
@@ -41,40 +38,40 @@ def can_prepare(group: Group, view: ClusterView) -> bool:
     return view.prepares_moves and is_serving and group.phase in (Phase.RUNNING, Phase.DEGRADED)
 
 
-def with_databases_assumed_in_sync(group: Group, node: str, view: ClusterView) -> Group:
-    """Return the group as it would be after every database that streams to the node had brought it in sync."""
-    if not can_prepare(group, view):
-        return group
-    records = dict(group.record.copies)
-    for name, replica_record in group.record.copies.items():
-        replica = group.replicas.get(name, {}).get(node)
-        if not replica_record.can_serve(node) and replica is not None and replica.state in _STREAMING_STATES:
-            records[name] = replace(replica_record.without_standbys(), partner=node)
-    return replace(group, record=replace(group.record, copies=records))
-
-
-def _records_with_standby(node: str, group: Group) -> Iterator[tuple[str, ReplicaRecord]]:
-    for name, record in group.record.copies.items():
-        if name not in group.forgotten and node in record.standbys:
-            yield name, record
+def usable_histories(group: Group, resource: str) -> dict[str, DatabaseHistory]:
+    """Return the reports of the nodes that have data of this database."""
+    system, replicas = group.record.copies[resource].known_system, group.replicas.get(resource, {})
+    reports = {node: replicas[node].history for node in group.nodes_by_priority if node in replicas}
+    return {
+        node: history
+        for node, history in reports.items()
+        if history is not None and history.system and system in ("", history.system)
+    }
 
 
 def _explain(node: str, group: Group, view: ClusterView, *, allow_loss: bool) -> str:
-    records = dict(_records_with_standby(node, group))
-    reasons = [group.record.outdated_reason(node, {*group.forgotten, *records})]
-    for name, record in records.items():
-        if record.acknowledgements:
-            reason = _explain_missing_quorum(node, name, record, group, view)
-        elif allow_loss and (group.assignment.node or not _is_available(record.primary, group, view)):
-            reason = ""
-        else:
-            reason = msg(
-                "placement.asynchronous_replica",
-                "its replica is asynchronous and may lack commits that {primary} has",
-                primary=record.primary,
-            )
-        reasons.append(reason and concat(name, ": ", reason))
+    reasons = (explain_replica(node, name, group, view, allow_loss=allow_loss) for name in group.record.copies)
     return join_texts("; ", filter(None, reasons))
+
+
+def explain_replica(node: str, name: str, group: Group, view: ClusterView, *, allow_loss: bool) -> str:
+    """Return why one replica keeps the node from taking over, or "". ``allow_loss`` admits an asynchronous standby."""
+    record = group.record.copies.get(name)
+    if record is None or name in group.forgotten or record.can_serve(node):
+        return ""
+    if node not in record.standbys:
+        reason = describe_in_sync(record)
+    elif record.acknowledgements:
+        reason = _explain_missing_quorum(node, name, record, group, view)
+    elif allow_loss and (group.assignment.node or not _is_available(record.primary, group, view)):
+        reason = ""
+    else:
+        reason = msg(
+            "placement.asynchronous_replica",
+            "its replica is asynchronous and may lack commits that {primary} has",
+            primary=record.primary,
+        )
+    return reason and concat(name, ": ", reason)
 
 
 def _explain_missing_quorum(node: str, name: str, record: ReplicaRecord, group: Group, view: ClusterView) -> str:
@@ -83,9 +80,7 @@ def _explain_missing_quorum(node: str, name: str, record: ReplicaRecord, group: 
         member
         for member in record.standbys
         if member != node
-        and (
-            not _is_available(member, group, view) or (member in reports and reports[member].state in _UNUSABLE_STATES)
-        )
+        and (not _is_available(member, group, view) or (member in reports and reports[member].state in UNUSABLE_STATES))
     ]
     if len(record.standbys) - len(missing) >= record.standby_set.read_quorum:
         return ""

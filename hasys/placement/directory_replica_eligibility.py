@@ -146,20 +146,6 @@ def is_inconsistent(node: str, group: Group) -> bool:
     )
 
 
-def force_primary(node: str, group: Group) -> CopySet:
-    """Return the in-sync set in which, by an operator's decision, the replica on ``node`` is authoritative.
-
-    Without a stored set, as after a restore, the generation must pass that of every replica. A node that is down would
-    otherwise return with a higher one, and its outdated set would count as the newer.
-    """
-    record = group.record.directories
-    if record.members:
-        return record.force_primary(node)
-    reports = [replica.metadata for replica in group.directory_replicas.values() if replica.metadata is not None]
-    highest = max((max(entry.copies.generation, entry.floor) for entry in reports), default=0)
-    return record.force_primary(node, generation_step=highest + SITE_GENERATION_STEP)
-
-
 def explain_awaiting_first_reports(builder: DecisionBuilder, name: str) -> str:
     """Return why a new group is still waiting for its nodes to report their replicas, or "" if it is not.
 

@@ -16,6 +16,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.placement import adoptions, maintenance
 from hasys.placement.node_conditions import condition_of
+from hasys.placement.replicated_data import data_of
 
 
 def sort_named_first(names: Iterable[str], groups: Mapping[str, Group]) -> list[str]:
@@ -74,7 +75,7 @@ def displaces_group(node: str, group: Group, view: ClusterView) -> bool:
 def max_displacement_seconds(group: Group, view: ClusterView) -> float:
     """Return how long a failover of the group may wait for another group to stop on the new node."""
     others = (other for other in _groups_that_make_way(group, view) if group.find_candidate(other.assignment.node))
-    return max((other.stop_timeout + SYNC_TIMEOUT_SECONDS * other.has_data for other in others), default=0.0)
+    return max((other.stop_timeout + SYNC_TIMEOUT_SECONDS * bool(data_of(other)) for other in others), default=0.0)
 
 
 def has_live_holder(group: Group, view: ClusterView) -> bool:

@@ -14,12 +14,12 @@ from hasys.model.network_faults import FaultLevel
 from hasys.model.placement_records import Phase
 from hasys.placement import (
     database_eligibility,
-    directory_replica_eligibility,
     farms,
     group_rules,
     maintenance,
     network_fault_failover,
     promotable_eligibility,
+    replicated_data,
 )
 from hasys.placement.node_conditions import condition_of, is_manual_only_target
 
@@ -45,21 +45,9 @@ def find_node_obstacle(node: str, group: Group, view: ClusterView) -> str:
     if fault is not None:
         return fault.text
     return (
-        _explain_outdated_database(node, group, view)
-        or directory_replica_eligibility.find_obstacle(node, group, view)
-        or promotable_eligibility.find_obstacle(node, group)
+        replicated_data.find_obstacle(node, group, view)
         or find_unmet_precondition(node, group)
         or _explain_lost_dependency(group, view)
-    )
-
-
-def _explain_outdated_database(node: str, group: Group, view: ClusterView) -> str:
-    """Return why a database replica on this node is not in sync, with the fault if it cannot catch up by itself."""
-    if not (reason := database_eligibility.find_obstacle(node, group, view)):
-        return ""
-    reports = (replicas[node] for _, replicas in sorted(group.replicas.items()) if node in replicas)
-    return join_texts(
-        "; ", [reason, *(report.message for report in reports if report.state == "Broken" and report.message)]
     )
 
 
@@ -69,7 +57,7 @@ def explain_manual_only(node: str, group: Group, view: ClusterView) -> str:
         return ""
     anchor = view.groups.get(group.rules.with_group)
     is_anchor_there = anchor is not None and anchor.assignment.node == node
-    if is_anchor_there and (not group.has_data or group_rules.has_live_holder(group, view)):
+    if is_anchor_there and (not replicated_data.data_of(group) or group_rules.has_live_holder(group, view)):
         return ""  # The decision for the anchor covers its followers, as long as they lose no data.
     return msg(
         "placement.manual_only",
@@ -203,7 +191,7 @@ def select_node_to_yield_to(group: Group, view: ClusterView, *, looks_ahead: boo
 
 
 def _find_yield_obstacle(node: str, group: Group, view: ClusterView) -> str:
-    prepared = database_eligibility.with_databases_assumed_in_sync(group, node, view)
+    prepared = replicated_data.assume_prepared(group, node, view)
     return (
         find_obstacle(node, prepared, view)
         or explain_manual_only(node, group, view)

@@ -27,7 +27,7 @@ from hasys.placement import (
     network_fault_failover,
     node_selection,
     pre_switchover_sync,
-    promotable_eligibility,
+    replicated_data,
     rolling_restart,
     rule_enforcement,
     scheduled_operations,
@@ -202,7 +202,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
                 names=", ".join(group.nodes_by_priority),
             )
         reason = node_selection.find_obstacle(
-            op.node, database_eligibility.with_databases_assumed_in_sync(group, op.node, builder.view), builder.view
+            op.node, replicated_data.assume_prepared(group, op.node, builder.view), builder.view
         )
         if reason:
             return msg(
@@ -375,10 +375,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
             reason=group_rules.find_obstacle(op.node, group, builder.view)
             or node_selection.find_obstacle(op.node, group, builder.view),
         )
-    incomplete = directory_replica_eligibility.explain_missing_writes(op.node, group, builder.view)
-    loss = database_eligibility.explain_possible_loss(op.node, group, builder.view)
-    unpromotable = promotable_eligibility.find_obstacle(op.node, group)
-    outdated = join_texts("; ", filter(None, (loss, incomplete, unpromotable)))
+    all_data, outdated = replicated_data.data_of(group), replicated_data.explain_loss(op.node, group, builder.view)
     if outdated and not op.accept_loss:
         return msg(
             "placement.needs_accept_loss",
@@ -387,7 +384,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
             group=op.group,
             reason=outdated,
         )
-    if directory_replica_eligibility.is_inconsistent(op.node, group) and not op.accept_inconsistent:
+    if any(data.is_inconsistent(op.node) for data in all_data) and not op.accept_inconsistent:
         mixed = msg(
             "placement.replica_inconsistent",
             "its replica is inconsistent (a mix of old and new files), and {group} might fail to start from it",
@@ -410,16 +407,13 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
             node=op.node,
             reason=fault.text,
         )
+    record = group.record
+    for data in all_data if op.accept_loss else ():
+        record = data.forced_to(record, op.node, builder.view)
+    if record is not group.record:
+        builder.set_group_record(op.group, record)
     if outdated:
-        replica_records = {name: record.force_primary(op.node) for name, record in group.record.copies.items()}
-        new_set = (
-            directory_replica_eligibility.force_primary(op.node, group) if incomplete else group.record.directories
-        )
-        builder.set_group_record(op.group, replace(group.record, copies=replica_records, directories=new_set))
         builder.add_group_event(op.group, "CommitsGivenUp", actor=op.actor, node=op.node, cause=outdated)
-    if op.accept_loss and group.promotions:
-        record = builder.groups[op.group].record
-        builder.set_group_record(op.group, replace(record, loss_accepted_epoch=group.assignment.epoch + 1))
     return _begin_move(builder, op, op.node, revoke=True)
 
 

@@ -1,4 +1,4 @@
-"""Decide whether a node's instances of promotable resources allow it to take a group.
+"""Rank and describe the instances of a group's promotable resources.
 
 :mod:`hasys.model.promotion_record` has the rules.
 """
@@ -9,12 +9,6 @@ from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.promotion_record import PromotionRecord, explain_wait_for_nodes
 from hasys.placement.node_conditions import condition_of
-
-
-def find_obstacle(node: str, group: Group) -> str:
-    """Return why one of the node's instances must not be promoted, or "" if all may be."""
-    reasons = ((name, _explain(node, record, group)) for name, record in sorted(group.promotions.items()))
-    return join_texts("; ", (concat(name, ": ", reason) for name, reason in reasons if reason))
 
 
 def find_fault(node: str, group: Group) -> str:
@@ -54,12 +48,3 @@ def _explain_wait(record: PromotionRecord, group: Group, view: ClusterView) -> s
     if not live or not eligible or eligible.intersection(live) or group.assignment.node in live:
         return ""
     return explain_wait_for_nodes(eligible, group.name, live[0])
-
-
-def _explain(node: str, record: PromotionRecord, group: Group) -> str:
-    if record.term:
-        reason = record.find_obstacle(node)
-        return reason and join_texts("; ", filter(None, (reason, record.faults.get(node, ""))))
-    # The first primary overwrites the data of the other nodes, so it must not depend on which node is up first.
-    first = group.assignment.node or next(iter(group.nodes_by_priority), node)
-    return "" if node == first else msg("promotable.first_start", "the first start must be on {node}", node=first)

@@ -14,11 +14,11 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
-from hasys.model.database_replica_record import DatabaseHistory, ReplicaRecord
-from hasys.model.placement_records import RECOVERY_JUMP
-from hasys.placement import directory_replica_eligibility
+from hasys.model.database_replica_record import ReplicaRecord
+from hasys.placement.database_eligibility import usable_histories
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import condition_of
+from hasys.placement.replicated_data import data_of
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
@@ -39,24 +39,13 @@ def _undecided_databases(group: Group) -> Mapping[str, ReplicaRecord]:
     }
 
 
-def _usable_histories(group: Group, resource: str) -> dict[str, DatabaseHistory]:
-    """Return the reports of the nodes that have data of this database."""
-    system, replicas = group.record.copies[resource].known_system, group.replicas[resource]
-    reports = {node: replicas[node].history for node in group.nodes_by_priority if node in replicas}
-    return {
-        node: history
-        for node, history in reports.items()
-        if history is not None and history.system and system in ("", history.system)
-    }
-
-
 def _find_proven_newest(group: Group, resource: str) -> str:
     """Return the node whose replica has every acknowledged commit, or "" if the reports do not prove that of any.
 
     Each promotion by hasys uses a higher timeline than all earlier ones, so the primary of the highest timeline was the
     last primary. The timeline of data that was opened without hasys cannot be compared with that of another primary.
     """
-    histories = _usable_histories(group, resource)
+    histories = usable_histories(group, resource)
     if len(histories) < len(group.candidates) or len({history.system for history in histories.values()}) != 1:
         return ""
     highest = max(history.timeline for history in histories.values())
@@ -71,33 +60,18 @@ def offer_forced_start(group: Group, view: ClusterView) -> str:
 
     It names the command that starts the group from the newest replica that is available.
     """
-    databases = _undecided_databases(group)
-    lacks_in_sync_set = group.has_directories and not group.record.directories.members
-    if not databases and not (lacks_in_sync_set and group.assignment.epoch >= RECOVERY_JUMP):
+    all_data = data_of(group)
+    undecided = (data for data in all_data if data.is_undecided)
+    if not any(data.explain_loss(node, view) for data in undecided for node in group.nodes_by_priority):
         return ""
-    histories = [_usable_histories(group, resource) for resource in databases]
     ready = [
         node for node in group.nodes_by_priority if node in view.nodes and condition_of(view.nodes[node], view).is_ready
     ]
-    usable = [
-        node
-        for node in ready
-        if all(node in reports for reports in histories) and (not group.has_directories or _has_files(group, node))
-    ]
+    usable = [node for node in ready if all(data.rank_replica(node) is not None for data in all_data)]
     if not usable:
         return ""
-
-    def rank(node: str) -> tuple[object, ...]:
-        replica = group.directory_replicas.get(node)
-        metadata = replica.metadata if replica is not None else None
-        return (
-            [(reports[node].timeline, reports[node].was_primary) for reports in histories],
-            not directory_replica_eligibility.is_inconsistent(node, group),
-            (metadata.copies.generation, metadata.copies.writer == node) if metadata is not None else (0, False),
-        )
-
-    node = max(usable, key=rank)
-    extra_flag = " --accept-mixture" if directory_replica_eligibility.is_inconsistent(node, group) else ""
+    node = max(usable, key=lambda node: [data.rank_replica(node) or () for data in all_data])
+    extra_flag = " --accept-mixture" if any(data.is_inconsistent(node) for data in all_data) else ""
     command = f"hasys failover {group.name} --force --accept-loss{extra_flag} --to {node}"
     if absent := [other for other in group.nodes_by_priority if other not in ready]:
         return "; " + msg(
@@ -107,9 +81,7 @@ def offer_forced_start(group: Group, view: ClusterView) -> str:
             names=", ".join(absent),
             command=command,
         )
-    if any(other not in group.replicas[resource] for resource in databases for other in ready) or (
-        group.has_directories and any(other not in group.directory_replicas for other in ready)
-    ):
+    if not all(data.has_reported(other) for data in all_data for other in ready):
         return ""  # A node that has just started reports within seconds.
     return "; " + msg(
         "placement.restore_needs_choice",
@@ -117,8 +89,3 @@ def offer_forced_start(group: Group, view: ClusterView) -> str:
         node=node,
         command=command,
     )
-
-
-def _has_files(group: Group, node: str) -> bool:
-    replica = group.directory_replicas.get(node)
-    return replica is not None and bool(replica.incarnation) and (replica.has_files or replica.metadata is not None)

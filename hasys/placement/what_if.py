@@ -12,7 +12,7 @@ from hasys.model.cluster_view import ClusterView, Group, Node, Operation, Operat
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.placement_records import OperationRecord, OperationState, Phase
-from hasys.placement import database_eligibility, group_rules, node_selection, rule_enforcement
+from hasys.placement import database_eligibility, group_rules, node_selection, replicated_data, rule_enforcement
 from hasys.placement import group_dependencies as dependencies
 from hasys.placement.decide import evaluate_placement
 from hasys.placement.decision import RecordWrite
@@ -94,7 +94,7 @@ def _assume_prepared(group: Group, operation: Operation, view: ClusterView) -> G
     node = (is_switchover and operation.node) or node_selection.select_node(
         group, view, without=[group.assignment.node]
     )
-    return database_eligibility.with_databases_assumed_in_sync(group, node or "", view)
+    return replicated_data.assume_prepared(group, node or "", view)
 
 
 def find_required_force_flag(operation: Operation, view: ClusterView) -> str:

@@ -14,37 +14,35 @@ import hashlib
 import secrets
 import socket
 import struct
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
 
 from google.protobuf.message import DecodeError
 
-from hasys.api.schema.kinds import ref_of, unwrap
-from hasys.api.schema.promotion import forget_primary
+from hasys.api.schema.kinds import Ref, Resource, ref_of, unwrap, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
-from hasys.model import cluster_level
+from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
-from hasys.model.database_replica_record import UNKNOWN_SYSTEM
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.placement.replicated_data import records_of
+from hasys.placement.replicated_data.base import NewGeneration
+from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, pack_snapshot
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal
+from hasys.store.record_conversion import write_record
 from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader
 
 MAGIC = b"hasysbk1"
 _LENGTH = struct.Struct(">I")
 DIGEST_BYTES = 32
-TIMELINE_JUMP = 100
-"""How far a database's timeline number jumps ahead.
-
-It is small, because each timeline is a small file next to the WAL.
-"""
 MAX_COUNTER = 2**62
 """The highest term, log index or epoch that a backup may contain."""
 CONNECT_TIMEOUT_SECONDS = 0.5
@@ -160,8 +158,9 @@ def prepare_restored_state(backup: Backup, config: NodeConfig, steps: int = 1) -
     check_same_cluster(backup, config)
     state = parse_state(backup)
     try:
-        for _ in range(0 if backup.header.held else steps):  # nothing was written after a held state
-            advance_generation(state, msg("backup_restore.cause", "restored from a backup"), outdated=True)
+        if not backup.header.held:  # nothing was written after a held state
+            cause = msg("backup_restore.cause", "restored from a backup")
+            advance_generation(state, cause, NewGeneration(is_restore=True, behind=steps), {})
         ClusterStateMachine().restore(state.index, state.SerializeToString())
         Membership(store_members(state, config)).encode()
     except (DecodeError, ValueError) as e:
@@ -184,65 +183,63 @@ def list_web_managers(backup: Backup) -> tuple[str, ...]:
     return tuple(obj.manager.metadata.name for obj in state.objects if obj.HasField("manager"))
 
 
-def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool, keep_replicas: bool = False) -> None:
+def advance_generation(
+    state: store_pb2.Snapshot, cause: str, generation: NewGeneration, sources: Mapping[str, str]
+) -> None:
     """Advance the log index, epochs and other counters beyond any value in use before, and unassign every group.
 
-    ``outdated`` means that the state may have been superseded: managers may have been revoked since, and a directory
-    replica may know a newer in-sync set. With ``keep_replicas``, the database replicas that were recorded as current
-    remain so.
+    ``sources`` names, by group, the node whose replicas become authoritative.
     """
-    state.index += RECOVERY_JUMP
-    state.epoch_floor += RECOVERY_JUMP
-    retained = [obj for obj in state.objects if not outdated or not obj.HasField("manager")]
+    jump = generation.steps * RECOVERY_JUMP
+    state.index += jump
+    state.epoch_floor += jump
+    # A manager may have been revoked since a backup.
+    retained = [obj for obj in state.objects if not (generation.is_restore and obj.HasField("manager"))]
     del state.objects[:]
     state.objects.extend(retained)
-    if outdated:
-        _forget_database_replicas(state)
-    volumes = {ref_of(obj)[1:] for obj in state.objects if obj.HasField("replicated_volume")}
+    level = max((obj.cluster.status.level for obj in state.objects), default=0)
+    _advance_replica_records(state, replace(generation, level=level), sources)
     for obj in state.objects:
         if not obj.HasField("event") and not obj.HasField("operation"):  # or watchers would assume no change
             unwrap(obj).metadata.resource_version = state.index
         if obj.HasField("group"):  # reassigned later, at an epoch above all that were in use
             assignment = obj.group.status.assignment
-            epoch, stopped = assignment.epoch + RECOVERY_JUMP, assignment.stopped
+            epoch, stopped = assignment.epoch + jump, assignment.stopped
             previous_cause = get_prose(assignment, "cause")
             assignment.Clear()
             assignment.epoch, assignment.stopped = epoch, stopped
             set_prose(assignment, cause=previous_cause if stopped else cause)
-            for name, replicas in obj.group.status.copies.items():  # another replica may have taken over since
-                if not keep_replicas:
-                    if (obj.group.metadata.name, name) in volumes:
-                        replicas.ClearField("system")  # DRBD decides once both sides are connected
-                    for field in ("primary", "partner", "standbys", "acknowledgements", "sealed"):
-                        replicas.ClearField(field)
-                replicas.number += TIMELINE_JUMP
-                replicas.generation += RECOVERY_JUMP
-            if outdated:
-                obj.group.status.ClearField("directories")  # the replicas have newer information
         elif obj.HasField("cluster"):
-            obj.cluster.status.history += 1
+            obj.cluster.status.history += generation.steps
             obj.cluster.status.ClearField("heir")
-        elif obj.HasField("replicated_directory") and outdated:
-            obj.replicated_directory.status.ClearField("copies")
-        elif obj.ocf_resource.spec.promotable and not keep_replicas:
-            forget_primary(obj.ocf_resource.status)
         elif obj.HasField("node"):
             obj.node.status.fence_confirmed = False
             obj.node.status.ClearField("fence_boot_id")
 
 
-def _forget_database_replicas(state: store_pb2.Snapshot) -> None:
-    """Drop the outdated reports of PostgreSQL replicas, and keep any node from starting a database that had no record.
+def _advance_replica_records(state: store_pb2.Snapshot, generation: NewGeneration, sources: Mapping[str, str]) -> None:
+    for obj, group, resources in list_groups(state):
+        record, source = group.record, sources.get(group.name, "")
+        for data in records_of(group):
+            record = data.in_new_generation(record, generation, source)
+            for name in () if generation.keeps_records else resources.keys() & data.resources:
+                data.reset_status(resources[name].status, source)
+        for resource in resources.values() if generation.is_restore else ():
+            resource.status.copies.clear()
+        if record != group.record:
+            write_record(record, obj, obj.group.status.phase_since)
 
-    Such a database may have run since the backup, so its first start must not go to an arbitrary replica.
-    """
-    level = max((obj.cluster.status.level for obj in state.objects if obj.HasField("cluster")), default=0)
-    groups = {obj.group.metadata.name: obj.group for obj in state.objects if obj.HasField("group")}
-    for database in (obj.postgresql for obj in state.objects if obj.HasField("postgresql")):
-        database.status.ClearField("copies")
-        if level >= cluster_level.ROUTINE_OPERATIONS and database.metadata.group in groups:
-            record = groups[database.metadata.group].status.copies[database.metadata.name]
-            record.system = record.system or UNKNOWN_SYSTEM
+
+def list_groups(state: store_pb2.Snapshot) -> Iterator[tuple[pb.Object, Group, dict[str, Resource]]]:
+    """Yield each group's object, its view for placement, and its resources by name. The messages are not copies."""
+    members: dict[str, dict[Ref, pb.Object]] = {}
+    for obj in filter(unwrap_resource, state.objects):
+        members.setdefault(ref_of(obj).group, {})[ref_of(obj)] = obj
+    for obj in state.objects:
+        if obj.HasField("group"):
+            own = members.get(obj.group.metadata.name, {})
+            resources = filter(None, map(unwrap_resource, own.values()))
+            yield obj, group_of(obj.group, own), {resource.metadata.name: resource for resource in resources}
 
 
 def check_all_stopped(members: Iterable[Member], config: NodeConfig) -> None:

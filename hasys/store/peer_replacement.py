@@ -9,7 +9,7 @@ docs/development/decisions/0050-replacing-a-lost-peer.md.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
 from hasys.api.schema.kinds import Resource, unwrap, unwrap_resource
@@ -17,17 +17,17 @@ from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.replacement_request import Replacement
+from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
-from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused
-from hasys.model.in_sync_set import CopySet
 from hasys.model.placement_records import Assignment
-from hasys.model.two_node_replica_record import OVERRIDE_TIMELINE_JUMP
+from hasys.placement.replicated_data import data_of, records_of
+from hasys.store.backup_restore import list_groups
 from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.log.file_operations import LogDirectory, replace_atomically
 from hasys.store.log.membership import Membership, StartupInfo, pack_snapshot
 from hasys.store.raft.journal import JOURNAL_FILE, Journal
-from hasys.store.record_conversion import group_record, write_record
+from hasys.store.record_conversion import write_record
 from hasys.store.sites import generations
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.files import sync_directory
@@ -112,9 +112,11 @@ def build_state(machine: ClusterStateMachine, config: NodeConfig, request: Repla
     The epochs of the groups that the survivor holds do not change, so those groups keep running.
     """
     state, peer = store_pb2.Snapshot.FromString(machine.snapshot()), request.peer
-    shared = {obj.group.metadata.name for obj in state.objects if _lists_node(obj.group, config.name)}
-    for obj in state.objects:
-        before = obj.SerializeToString(deterministic=True)
+    originals = [obj.SerializeToString(deterministic=True) for obj in state.objects]
+    for obj, group, resources in list_groups(state):
+        if group.find_candidate(config.name):
+            _rewrite_group(obj, group, resources, config.name, request)
+    for obj, before in zip(state.objects, originals, strict=True):
         if obj.HasField("cluster"):
             obj.cluster.status.replaced_servers[peer.name] = request.generation
         elif obj.HasField("node") and obj.node.metadata.name == peer.name:
@@ -122,32 +124,28 @@ def build_state(machine: ClusterStateMachine, config: NodeConfig, request: Repla
             obj.node.metadata.generation += 1
             for field in ("shutdown_boot_id", "cut", "networks", "certificate_ends", "reboot", "version"):
                 obj.node.status.ClearField(field)
-        elif obj.HasField("group") and obj.group.metadata.name in shared:
-            _rewrite_group(obj, _resources_of(machine, obj.group), config.name, request)
         elif (resource := unwrap_resource(obj)) is not None:
             resource.status.copies.pop(peer.name, None)
-            group = machine.group(resource.metadata.group)
-            if group is not None and group.metadata.name in shared and _awaits_first_copy(resource, group, peer.name):
-                resource.spec.first_copy = config.name  # type: ignore[attr-defined]
-                resource.metadata.generation += 1
         if obj.SerializeToString(deterministic=True) != before:
             unwrap(obj).metadata.resource_version = state.index
     return state
 
 
-def _rewrite_group(obj: pb.Object, resources: Collection[Resource], survivor: str, request: Replacement) -> None:
+def _rewrite_group(
+    obj: pb.Object, group: Group, resources: Mapping[str, Resource], survivor: str, request: Replacement
+) -> None:
     """Remove the lost node from a group's records. Changes that the survivor has made alone still prevail later."""
-    record, lost = group_record(obj.group.status), request.peer.name
-    replicas = {name: _without_peer_replica(stored, survivor) for name, stored in record.copies.items()}
-    # The lost node may have allocated timelines alone, and archived their WAL.
-    jump = OVERRIDE_TIMELINE_JUMP if obj.group.metadata.name in request.groups_at_risk else 0
-    for name in replicas.keys() & {r.metadata.name for r in resources if isinstance(r, pb.PostgreSQL)}:
-        replicas[name] = replace(replicas[name], owner=survivor, requester="", number=replicas[name].number + jump)
+    record, lost = group.record, request.peer.name
+    for data in records_of(group):
+        record = data.without_peer(record, survivor, is_at_risk=group.name in request.groups_at_risk)
+        for name in resources.keys() & data.resources:
+            data.reset_status(resources[name].status, survivor)
+    for resource in _awaiting_first_copy(group, resources, lost):
+        resource.spec.first_copy = survivor  # type: ignore[attr-defined]
+        resource.metadata.generation += 1
     updated = replace(
         record,
         assignment=_without_holder(record.assignment, survivor, lost),
-        copies=replicas,
-        directories=_without_member(record.directories, survivor, lost),
         failures={node: failure for node, failure in record.failures.items() if node != lost},
     )
     write_record(updated, obj, now())
@@ -164,35 +162,6 @@ def _without_holder(assignment: Assignment, survivor: str, lost: str) -> Assignm
     return replace(assignment.without_released_holders({survivor}), last_node=last_node)
 
 
-def _without_member(record: CopySet, survivor: str, lost: str) -> CopySet:
-    """Return an in-sync set with only the survivor.
-
-    The generation of a set that includes the survivor stays, so that the store still accepts the survivor's report of
-    the changes that it has made alone.
-    """
-    if not record.members:
-        return record
-    if survivor not in record.members:
-        return record.force_primary(survivor)
-    return replace(
-        record,
-        members={survivor: record.members[survivor]},
-        permitted="" if record.permitted == lost else record.permitted,
-        kept=record.kept and record.writer == survivor,
-    )
-
-
-def _without_peer_replica(record: ReplicaRecord, survivor: str) -> ReplicaRecord:
-    """Return a replica record in which only the survivor may serve."""
-    if not record.system:
-        return record
-    if record.primary == survivor:
-        updated = record
-    else:
-        updated = replace(record.force_primary(survivor), primary=survivor, line=0)
-    return replace(updated.without_standbys(), generation=record.generation + 1)
-
-
 def find_groups_at_risk(
     machine: ClusterStateMachine, survivor: str, lost: str, serving: Collection[str]
 ) -> Iterator[str]:
@@ -201,33 +170,17 @@ def find_groups_at_risk(
     ``serving`` names the groups that serve on the survivor. The records prove nothing about any other group unless it
     is stopped, because the lost node may have run it alone.
     """
-    for group in (obj.group for obj in machine.list("Group")):
-        name, resources = group.metadata.name, _resources_of(machine, group)
-        if name in serving or not _lists_node(group, lost):
+    for _, group, resources in list_groups(store_pb2.Snapshot.FromString(machine.snapshot())):
+        if group.name in serving or not group.find_candidate(lost):
             continue
-        record = group_record(group.status)
-        members, has_run = record.directories.members, any(entry.system for entry in record.copies.values())
-        is_current = not record.outdated_reason(survivor) and (not members or survivor in members)
-        is_stopped = record.assignment.stopped and record.assignment.previous_node != lost
-        if any(_awaits_first_copy(resource, group, lost) for resource in resources) or (
-            (members or has_run) and not (is_current and is_stopped)
-        ):
-            yield name
+        has_run = any(data.is_recorded or data.is_undecided for data in data_of(group))
+        is_stopped = group.assignment.stopped and group.assignment.previous_node != lost
+        is_current = all(data.is_in_sync(survivor) and not data.is_undecided for data in data_of(group))
+        if _awaiting_first_copy(group, resources, lost) or (has_run and not (is_stopped and is_current)):
+            yield group.name
 
 
-def _awaits_first_copy(resource: Resource, group: pb.Group, node: str) -> bool:
-    """Return whether a resource has never run and would take its initial data from ``node``."""
-    if getattr(resource.spec, "first_copy", "") != node:
-        return False
-    if isinstance(resource, pb.ReplicatedDirectory):
-        return not group.status.directories.members
-    return not group.status.copies.get(resource.metadata.name, pb.Copies()).system
-
-
-def _resources_of(machine: ClusterStateMachine, group: pb.Group) -> list[Resource]:
-    members = map(unwrap_resource, machine.members_of(group.metadata.name).values())
-    return [resource for resource in members if resource is not None]
-
-
-def _lists_node(group: pb.Group, node: str) -> bool:
-    return any(entry.name == node for entry in group.spec.nodes)
+def _awaiting_first_copy(group: Group, resources: Mapping[str, Resource], node: str) -> list[Resource]:
+    """Return the resources that have never run and would take their initial data from ``node``."""
+    new = (resources[name] for data in data_of(group) if not data.is_recorded for name in data.resources)
+    return [resource for resource in new if getattr(resource.spec, "first_copy", "") == node]

@@ -7,7 +7,6 @@ import re
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.promotion_record import PromotionRecord
 from hasys.v1 import objects_pb2 as pb
 
@@ -61,19 +60,8 @@ def record_of(promotion: pb.Promotion, faults: dict[str, str] | None = None) -> 
         uses_scores=promotion.uses_scores,
         elects=promotion.elects,
         faults=faults or {},
+        followed_terms={node: entry.term for node, entry in instances.items()},
     )
-
-
-def forget_primary(status: pb.ResourceStatus) -> None:
-    """Mark every instance as outdated, because another node may have become the primary since a backup."""
-    promotion = status.promotion
-    promotion.revision += RECOVERY_JUMP
-    promotion.term += RECOVERY_JUMP
-    promotion.epoch = max(promotion.epoch, 1)
-    promotion.primary, promotion.chosen, promotion.promoted = "", "", False
-    for instance in promotion.instances.values():
-        instance.data, instance.running = instance.Outdated, False
-    status.ClearField("copies")
 
 
 def check_limits(promotion: pb.Promotion) -> None:

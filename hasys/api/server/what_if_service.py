@@ -17,7 +17,7 @@ from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.placement_records import OperationState
-from hasys.placement import database_eligibility, group_rules, node_selection, what_if
+from hasys.placement import group_rules, node_selection, replicated_data, what_if
 from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.store.leader.max_start_duration import max_start_duration
 from hasys.store.leader.placement_input_conversion import operation_of
@@ -133,11 +133,7 @@ class WhatIfService:
             entry = response.groups.add(name=name, node=outcome.current_node, target=outcome.node)
             obstacles, gates = {}, {}
             for node in group.nodes_by_priority:
-                target = (
-                    database_eligibility.with_databases_assumed_in_sync(group, node, view)
-                    if node == outcome.node
-                    else group
-                )
+                target = replicated_data.assume_prepared(group, node, view) if node == outcome.node else group
                 # The groups that its rules name may move in the same step.
                 is_moving_too = any(other in outcomes for other in group.rules.mandatory)
                 find_obstacle = node_selection.find_node_obstacle if is_moving_too else node_selection.find_obstacle

@@ -15,10 +15,13 @@ from hasys.directories.storage.local_replica import read_lag
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.placement.replicated_data import data_of, is_in_sync
+from hasys.placement.replicated_data.base import ReplicatedData
+from hasys.placement.replicated_data.directories import Directories
 from hasys.resources.postgresql.last_replayed_commit_time import is_consistent_replica, recovery_point
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.store.leader.placement_input_conversion import group_of
-from hasys.store.sites.replica_selection import choose_recovery_node, has_no_directory_replica, is_in_sync
+from hasys.store.sites.replica_selection import choose_recovery_node
 from hasys.store.state_machine import ClusterStateMachine
 
 STARTS_HERE = msg("takeover_forecast.starts_here", "starts here")
@@ -56,17 +59,21 @@ def forecast_takeover(state: ClusterStateMachine, config: NodeConfig) -> list[Ta
         group = group_of(obj.group, state.members_of(name))
         if group.owner or not any(candidate.node in site_nodes for candidate in group.candidates):
             continue
-        replicas = (
-            _inspect_local_replicas(group, state, config) if group.find_candidate(config.name) is not None else []
-        )
+        local_data = data_of(group) if group.find_candidate(config.name) else []
+        replicas = [replica for data in local_data if (replica := _inspect_local_replica(data, state, config))]
         usable = not any(replica.fault for replica in replicas)
         if state.primary_site == config.me.site:  # It had handed over, so complete replicas are still complete.
             forecasts.append(TakeoverForecast(name, STARTS_HERE, usable))
             continue
         node = choose_recovery_node(group, site_nodes, config.name, local_is_usable=usable)
-        forecasts.append(
-            TakeoverForecast(name, describe_start_from_replicas(group, node, config.name, replicas), usable)
-        )
+        text = describe_start_from_replicas(group, node, config.name, replicas)
+        if node and (overwritten := [data.name for data in data_of(group) if not data.keeps_diverged_data]):
+            text += "; " + msg(
+                "takeover_forecast.overwrites_others",
+                "{names} can overwrite its data at the other site when that returns, so check its data here first",
+                names=", ".join(overwritten),
+            )
+        forecasts.append(TakeoverForecast(name, text, usable))
     return sorted(forecasts, key=lambda forecast: forecast.group)
 
 
@@ -75,7 +82,7 @@ def describe_start_from_replicas(group: Group, node: str, local: str, replicas: 
 
     It starts from the replicas on ``node``, whereas ``replicas`` are those on ``local``.
     """
-    if not group.has_data:
+    if not data_of(group):
         return STARTS_HERE
     if not node:
         fault = next((replica.fault for replica in replicas if replica.fault), "")
@@ -96,6 +103,12 @@ def describe_start_from_replicas(group: Group, node: str, local: str, replicas: 
             time=f"{moment:%Y-%m-%d %H:%M:%S}",
             node=oldest.clock,
         )
+    if is_in_sync(group, node) and not all(data.proves_sync for data in data_of(group)):
+        return msg(
+            "takeover_forecast.unknown_lag",
+            "{starts}; it loses the writes that had not reached its replicas, and hasys cannot tell how many",
+            starts=starts,
+        )
     if is_in_sync(group, node):
         return msg(
             "takeover_forecast.was_in_sync", "{starts}; its replicas were in sync at the last contact", starts=starts
@@ -107,43 +120,49 @@ def describe_start_from_replicas(group: Group, node: str, local: str, replicas: 
     )
 
 
-def _inspect_local_replicas(group: Group, state: ClusterStateMachine, config: NodeConfig) -> list[LocalReplicaState]:
-    """Return how current a group's replicas on this node are, to predict the data loss of a site takeover.
+def _inspect_local_replica(
+    data: ReplicatedData, state: ClusterStateMachine, config: NodeConfig
+) -> LocalReplicaState | None:
+    """Return how current the replica on this node is, or None if it was in sync and has no timestamp of its own.
 
-    Replicas that the store records as in sync and that have no timestamp of their own are skipped.
+    The files of databases and directories tell more than their records.
     """
-    replicas = []
-    for name, record in group.record.copies.items():
-        database = state.get(Ref("PostgreSQL", group.name, name))
-        if database is not None and record.system and record.primary != config.name:
-            replicas.append(_inspect_database(name, database.postgresql.spec.cluster, record.system, record.primary))
-        elif name not in group.forgotten and not record.can_serve(config.name):
-            replicas.append(LocalReplicaState())
-    if not group.has_directories:
-        return replicas
-    members = group.record.directories.members
-    if (directories := read_lag(config.data_dir, group.name)) is not None and not directories.mixed:
-        replicas.append(LocalReplicaState(directories.until, directories.clock))
-    elif directories is not None and directories.modified:
-        replicas.append(
-            LocalReplicaState(
-                fault=msg(
-                    "takeover_forecast.replica_modified", "its replica here was modified while hasys was not running"
-                )
+    group, database = data.group, state.get(Ref("PostgreSQL", data.group.name, data.name))
+    if database is not None:
+        if data.is_recorded and data.last_primary != config.name:
+            system = group.record.copies[data.name].system
+            return _inspect_database(data.name, database.postgresql.spec.cluster, system, data.last_primary)
+    elif isinstance(data, Directories):
+        if replica := _inspect_directories(data, config):
+            return replica
+    elif not data.is_usable(config.name):
+        return LocalReplicaState(
+            fault=msg(
+                "takeover_forecast.replica_outdated",
+                "its replica of {name} here may lack any amount of data; to start from it anyway, then run 'hasys "
+                "failover {group} --force --accept-loss --to {node}'",
+                name=data.name,
+                group=group.name,
+                node=config.name,
             )
         )
-    elif directories is not None or has_no_directory_replica(group, config.name):
-        replicas.append(
-            LocalReplicaState(
-                fault=msg(
-                    "takeover_forecast.replica_inconsistent",
-                    "its replica here was never consistent, or was in the middle of a resync",
-                )
-            )
+    return None if data.proves_sync and data.is_in_sync(config.name) else LocalReplicaState()
+
+
+def _inspect_directories(data: Directories, config: NodeConfig) -> LocalReplicaState | None:
+    lag = read_lag(config.data_dir, data.group.name)
+    if lag is not None and not lag.mixed:
+        return LocalReplicaState(lag.until, lag.clock)
+    if lag is not None and lag.modified:
+        fault = msg("takeover_forecast.replica_modified", "its replica here was modified while hasys was not running")
+    elif lag is not None or data.was_never_replicated_to(config.name):
+        fault = msg(
+            "takeover_forecast.replica_inconsistent",
+            "its replica here was never consistent, or was in the middle of a resync",
         )
-    elif members and config.name not in members:
-        replicas.append(LocalReplicaState())
-    return replicas
+    else:
+        return None
+    return LocalReplicaState(fault=fault)
 
 
 def _inspect_database(name: str, cluster_name: str, system: str, primary: str) -> LocalReplicaState:

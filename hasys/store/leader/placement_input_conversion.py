@@ -116,6 +116,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         replicas={
             ref.name: _database_replicas(obj.postgresql) for ref, obj in members.items() if ref.kind == "PostgreSQL"
         },
+        volumes=frozenset(ref.name for ref in members if ref.kind == "ReplicatedVolume"),
         promotions={
             ref.name: promotion_record_of(obj.ocf_resource.status)
             for ref, obj in members.items()
@@ -177,7 +178,12 @@ def _directory_fields(members: Mapping[Ref, pb.Object], nodes: Collection[str]) 
         if node in nodes
     }
     first_copy = next((directory.spec.first_copy for directory in active if directory.spec.first_copy), "")
-    return {"has_directories": True, "directory_replicas": reports, "first_copy": first_copy}
+    return {
+        "has_directories": True,
+        "directory_replicas": reports,
+        "first_copy": first_copy,
+        "has_unreplicated_directory": not all(directory.status.copies for directory in active),
+    }
 
 
 def _directory_report(status: pb.CopyStatus) -> model.DirectoryReplica:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Collection, Mapping
-from dataclasses import replace
 from itertools import chain, count
 
 from google.protobuf.message import DecodeError
@@ -25,8 +24,9 @@ from hasys.model import cluster_level
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.placement.replicated_data import is_in_sync
+from hasys.placement.replicated_data.base import NewGeneration
 from hasys.store.backup_restore import advance_generation
 from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.log import file_operations as log_files
@@ -35,8 +35,7 @@ from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, MembershipTracker, StartupInfo, pack_snapshot
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal, load_journal
 from hasys.store.raft.log import ENTRY_COMMAND, RaftLog
-from hasys.store.record_conversion import group_record, write_record
-from hasys.store.sites.replica_selection import choose_recovery_node, is_in_sync
+from hasys.store.sites.replica_selection import choose_recovery_node
 from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import histories_pb2 as pb
@@ -228,20 +227,18 @@ def build_next_generation_state(
         if planned
         else msg("site_takeover.cause_takeover", "site takeover")
     )
-    for _ in range(max(1, machine.generations_behind)):
-        advance_generation(state, cause, outdated=False, keep_replicas=keeps_records)
+    sources = {
+        name: choose_recovery_node(group, site_nodes, local, local_is_usable=name not in unusable_groups)
+        for name, group in groups.items()
+        if not keeps_records
+    }
+    generation = NewGeneration(keeps_records=keeps_records, behind=machine.generations_behind)
+    advance_generation(state, cause, generation, sources)
     for obj in state.objects:
         if obj.HasField("node"):
             _adjust_role_for_new_primary_site(obj.node.spec, primary_site)
         elif obj.HasField("cluster"):
             obj.cluster.status.home, obj.cluster.status.behind = primary_site, 0
-        elif obj.HasField("group"):
-            name = obj.group.metadata.name
-            node = choose_recovery_node(groups[name], site_nodes, local, local_is_usable=name not in unusable_groups)
-            if node and not keeps_records:
-                _make_replicas_authoritative(obj, node)
-            if obj.group.status.directories.generation:  # replicas refuse a lower generation than they have seen
-                obj.group.status.directories.generation += machine.generations_behind * SITE_GENERATION_STEP
     return state
 
 
@@ -278,15 +275,3 @@ def _adjust_role_for_new_primary_site(node: objects_pb2.NodeSpec, primary_site: 
     if is_primary and node.copies and node.role == objects_pb2.NodeSpec.Observer:
         node.role = objects_pb2.NodeSpec.Voter
     node.copies = not is_primary and (node.copies or node.role != objects_pb2.NodeSpec.Observer)
-
-
-def _make_replicas_authoritative(obj: objects_pb2.Object, node: str) -> None:
-    """Make the group start from the replicas on this node, even if they are not in sync."""
-    record = group_record(obj.group.status)
-    replicas = {name: replica_record.force_primary(node) for name, replica_record in record.copies.items()}
-    directories = (
-        record.directories.force_primary(node, generation_step=SITE_GENERATION_STEP)
-        if record.directories.generation
-        else record.directories
-    )
-    write_record(replace(record, copies=replicas, directories=directories), obj, now())

@@ -5,33 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from hasys.model.cluster_view import Group
-from hasys.placement.directory_replica_eligibility import is_externally_modified, is_inconsistent
-
-_UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
-
-
-def is_in_sync(group: Group, node: str) -> bool:
-    """Return whether the store records every replica of the group on this node as in sync."""
-    members = group.record.directories.members
-    return not group.outdated_data_reason(node) and (not group.has_directories or not members or node in members)
-
-
-def has_no_directory_replica(group: Group, node: str) -> bool:
-    """Return whether the node never reported a replica of directories that other nodes already have."""
-    members, reported = group.record.directories.members, group.directory_replicas.get(node)
-    return group.has_directories and bool(members) and node not in members and not (reported and reported.metadata)
+from hasys.placement.replicated_data import data_of, is_in_sync
 
 
 def _is_reported_unusable(group: Group, node: str) -> bool:
-    states = (replicas[node].state for replicas in group.replicas.values() if node in replicas)
-    broken_directory = node in group.directory_replicas and not group.directory_replicas[node].incarnation
-    return (
-        any(state in _UNUSABLE_STATES for state in states)
-        or broken_directory
-        or is_inconsistent(node, group)
-        or is_externally_modified(node, group)
-        or has_no_directory_replica(group, node)
-    )
+    return not all(data.is_usable(node) for data in data_of(group))
 
 
 def choose_recovery_node(group: Group, site_nodes: Collection[str], local: str, *, local_is_usable: bool) -> str:

@@ -16,14 +16,14 @@ from hasys.model import event_catalog
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.placement import (
-    database_eligibility,
-    directory_replica_eligibility,
     group_rules,
     node_selection,
     pre_switchover_sync,
+    replicated_data,
 )
 from hasys.placement.decision import Event
 from hasys.placement.node_conditions import condition_of
+from hasys.placement.replicated_data import data_of, is_in_sync
 from hasys.store.leader.decision_writer import build_event
 from hasys.store.record_conversion import group_record, write_record
 from hasys.store.state_machine import ClusterStateMachine
@@ -35,21 +35,7 @@ def _candidate_nodes_at_site(group: Group, site: str, view: ClusterView) -> list
     nodes = [node for node in group.nodes_by_priority if node in view.nodes and view.nodes[node].site == site]
     # A member that runs an earlier version makes the preferred node's replicas authoritative, even if they are
     # incomplete.
-    return nodes if view.prepares_moves or not group.has_data else nodes[:1]
-
-
-def _last_batch_receiver(group: Group, view: ClusterView) -> str:
-    """Return the node at another site that would receive the final directory changes if the group stopped now."""
-    if group.record.destination:
-        return group.record.destination
-    site = view.nodes[group.assignment.node].site
-    remote = {
-        candidate.node
-        for candidate in group.candidates
-        if candidate.node in view.nodes and view.nodes[candidate.node].site != site
-    }
-    remote -= {candidate.node for candidate in group.candidates if candidate.takeover}
-    return next((node for node in group.nodes_by_priority if node in remote), "")
+    return nodes if view.prepares_moves or not data_of(group) else nodes[:1]
 
 
 def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool) -> str:
@@ -59,17 +45,12 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
     """
     prepared = prepared and view.prepares_moves
     if reason := node_selection.find_node_obstacle(
-        node, database_eligibility.with_databases_assumed_in_sync(group, node, view) if prepared else group, view
+        node, replicated_data.assume_prepared(group, node, view) if prepared else group, view
     ):
         return reason
-    if not prepared and (reason := group.outdated_data_reason(node)):  # The other site cannot fetch what it lacks.
-        return reason
-    if (
-        not prepared
-        and directory_replica_eligibility.can_receive_final_batch(node, group, view)
-        and node != _last_batch_receiver(group, view)
-    ):
-        return directory_replica_eligibility.explain_missing_writes(node, group, view)
+    for data in () if prepared else data_of(group):
+        if reason := data.explain_unprepared(node, view):
+            return reason
     return node_selection.find_preflight_problem(node, group, view) if group.assignment.node else ""
 
 
@@ -103,9 +84,7 @@ def choose_destination(group: Group, site: str, view: ClusterView) -> str:
     ]
 
     def rank(node: str) -> tuple[int, bool, bool]:
-        incomplete = bool(
-            group.outdated_data_reason(node) or directory_replica_eligibility.explain_missing_writes(node, group, view)
-        )
+        incomplete = not is_in_sync(group, node)
         return _count_stranded_groups(node, group, view), node != group.record.destination, incomplete
 
     return min(eligible, key=rank, default="")
@@ -134,7 +113,7 @@ def _starts_after_move(group: Group, view: ClusterView) -> bool:
 
 def _requires_destination_at_site(site: str, group: Group, view: ClusterView) -> bool:
     """Return whether the move must wait until the group could start on a node at the site."""
-    if group.has_data and not view.prepares_moves:
+    if data_of(group) and not view.prepares_moves:
         return True
     if site != view.primary_site:
         return _starts_after_move(group, view)
@@ -197,7 +176,7 @@ def build_destination_writes(machine: ClusterStateMachine, site: str, view: Clus
     mutations = []
     for name, node in sorted(destinations_at(site, view).items()) if view.prepares_moves else ():
         group, stored = view.groups[name], machine.get(Ref("Group", "", name))
-        if stored is None or not group.has_data or group.assignment.node in ("", node):
+        if stored is None or not data_of(group) or group.assignment.node in ("", node):
             continue
         before = group_record(stored.group.status)
         after = pre_switchover_sync.with_switchover_destination(before, node, view.wall_time)

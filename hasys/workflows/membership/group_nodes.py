@@ -12,13 +12,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds import Resource, resource_kind, unwrap_resource, wrap
-from hasys.api.schema.promotion import record_of
+from hasys.api.schema.kinds import Resource, ref_of, unwrap_resource, wrap
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, Refused
+from hasys.placement.replicated_data import data_of
+from hasys.placement.replicated_data.base import ReplicatedData
+from hasys.store.leader.placement_input_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 
@@ -45,6 +47,12 @@ class GroupObjects:
     @property
     def name(self) -> str:
         return self.group.metadata.name
+
+    @property
+    def data(self) -> dict[str, ReplicatedData]:
+        """The data of each replicated resource, by the resource's name."""
+        group = group_of(self.group, {ref_of(obj): obj for obj in map(wrap, self.resources)})
+        return {name: data for data in data_of(group) for name in data.resources}
 
     def to_objects(self) -> list[pb.Object]:
         """Return copies without their status, which can be applied."""
@@ -170,7 +178,7 @@ def remove_node(objects: GroupObjects, node: str) -> None:
     """
     for resource in objects.resources:
         if getattr(resource.spec, _FIRST_COPY, "") == node:
-            holders = [holder for holder in _current_replicas(objects.group, resource) or () if holder != node]
+            holders = [holder for holder in _current_nodes(objects.data[resource.metadata.name]) if holder != node]
             setattr(resource.spec, _FIRST_COPY, holders[0] if holders else "")
     for vip in _virtual_ips(objects):
         if list(vip.spec.nodes) == [node]:
@@ -193,9 +201,8 @@ def remove_node(objects: GroupObjects, node: str) -> None:
 def check_can_lose_node(objects: GroupObjects, node: str) -> None:
     """Raise :class:`Refused` if the group depends on ``node`` for its current data, or still has to move off it."""
     group = objects.group
-    for resource in objects.resources:
-        holders = _current_replicas(group, resource)
-        if holders is None or set(holders) - {node}:
+    for holders in map(_current_nodes, objects.data.values()):
+        if set(holders) - {node}:
             continue
         if holders:
             raise Refused(
@@ -229,24 +236,8 @@ def check_can_lose_node(objects: GroupObjects, node: str) -> None:
         )
 
 
-def _current_replicas(group: pb.Group, resource: Resource) -> list[str] | None:
-    """Return the group's nodes that have all of a resource's data, the primary first, or None if it has no replicas."""
-    status = group.status
-    if resource.metadata.name in status.copies:
-        record = status.copies[resource.metadata.name]
-        holders = [record.primary, record.partner]
-    elif isinstance(resource, pb.ReplicatedDirectory):
-        holders = sorted(status.directories.members, key=lambda node: node != status.directories.writer)
-        if not resource.status.copies:  # It was added to a running group, and is replicated only from the next start.
-            holders = holders[:1]
-    elif getattr(resource.spec, "promotable", False):
-        promotion = record_of(resource.status.promotion)
-        holders = sorted(promotion.successors or {promotion.primary}, key=lambda node: node != promotion.primary)
-    elif resource_kind(resource).has_replicas:
-        holders = []
-    else:
-        return None
-    return [holder for holder in holders if holder in node_names(group)]
+def _current_nodes(data: ReplicatedData) -> list[str]:
+    return [node for node in data.current_nodes if data.group.find_candidate(node)]
 
 
 def _virtual_ips(objects: GroupObjects) -> Iterator[pb.VirtualIP]:

@@ -12,7 +12,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.errors import NotAMember
-from hasys.api.schema.kinds import resource_kind
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
@@ -42,7 +41,6 @@ PRIORITY_STEP = 10
 """The priority of an included node is this much below the group's lowest."""
 _VOTING_STATES = ("Follower", "Leader")
 _RUNNING_NODE_STATES = ("Ready", "Drained")
-_CURRENT_REPLICA_STATES = ("InStep", "Writing", "Primary")
 _REPEAT = msg("member_workflow.repeat_to_continue", "run the same command again to continue")
 
 
@@ -421,27 +419,15 @@ def _find_obstacles(objects: GroupObjects, view: api.GroupView, node: str, is_re
             reason and concat(" (", reason, ")")
         )
         return
-    directories = {r.name: replica for r in view.resources for replica in r.copies if replica.node == node}
-    for resource in objects.resources:
-        name = resource.metadata.name
-        if not resource_kind(resource).has_replicas:
-            continue
-        if name in directories:
-            state, detail = directories[name].state, get_prose(directories[name], "why")
-        else:
-            report = resource.status.copies.get(node, pb.CopyStatus(state="Unknown"))
-            state, detail = report.state, get_prose(report, "message")
-        # A database has at most one standby in state InStep, and a remote site has none.
-        record = objects.group.status.copies.get(name, pb.Copies())
-        stays_asynchronous = (
-            is_remote or node in record.standbys or record.partner in set(node_names(objects.group)) - {node}
-        )
-        # The last report of a reinstalled node can be that of the old machine, which the record no longer names.
-        is_recorded = name in directories or node in (record.primary, record.partner)
-        if not (state in _CURRENT_REPLICA_STATES and is_recorded) and not (state == "Following" and stays_asynchronous):
+    reports = ((r.metadata.name, r.status.copies.get(node, pb.CopyStatus())) for r in objects.resources)
+    faults = {name: get_prose(report, "message") for name, report in reports if report.state == "Broken"}
+    views = ((r.name, replica) for r in view.resources for replica in r.copies if replica.node == node)
+    faults |= {name: get_prose(replica, "why") for name, replica in views if replica.state == "Broken"}
+    for name, data in objects.data.items():
+        if name in faults or not data.has_caught_up(node, is_remote=is_remote):
             yield msg(
                 "member_workflow.replica_not_in_sync",
                 "the replica of {name} on {node} is not in sync yet",
                 name=name,
                 node=node,
-            ) + (concat(" (", detail, ")") if state == "Broken" and detail else "")
+            ) + (concat(" (", faults[name], ")") if faults.get(name) else "")

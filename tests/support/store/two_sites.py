@@ -19,7 +19,7 @@ from hasys.store.record_conversion import group_record, replica_metadata_message
 from hasys.store.sites.generations import build_next_generation_state
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
-from hasys.v1.store_pb2 import Mutation
+from hasys.v1.store_pb2 import Mutation, Snapshot
 from tests.support.placement.builders import make_node
 from tests.support.store.builders import CommandLog
 
@@ -95,7 +95,9 @@ class TwoSites(CommandLog):
 
     def take_over(self, local: str, *, planned: bool, without: tuple[str, ...] = ()) -> None:
         """Continue with the next cluster generation, which starts on ``local``."""
-        state = build_next_generation_state(self.machine, local, SITES[local], without, planned=planned)
+        self.load(build_next_generation_state(self.machine, local, SITES[local], without, planned=planned))
+
+    def load(self, state: Snapshot) -> None:
         self.machine, self.index = ClusterStateMachine(), state.index
         self.machine.restore(state.index, state.SerializeToString())
 

@@ -6,11 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.api.schema.promotion import forget_primary, promotion_record_of
+from hasys.api.schema.promotion import promotion_record_of
 from hasys.model.cluster_view import Group, Operation, OperationType
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.promotion_record import PromotionRecord
 from hasys.placement import node_selection, promotable_eligibility
+from hasys.placement.replicated_data.promotable import Promotable
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import has_message
@@ -102,7 +103,7 @@ def test_restored_backup_makes_no_instance_eligible() -> None:
     status = pb.ResourceStatus()
     status.promotion.CopyFrom(pb.Promotion(term=2, primary="n1", promoted=True, epoch=1))
     status.promotion.instances["n1"].data = pb.PromotableInstance.Current
-    forget_primary(status)
+    Promotable(group_with(SERVING), "db").reset_status(status, "")
     assert has_message(promotion_record_of(status).find_obstacle("n1"), "promotable.primary_unknown")
 
 

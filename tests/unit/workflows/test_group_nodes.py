@@ -41,7 +41,9 @@ def directory() -> pb.ReplicatedDirectory:
 
 
 def database() -> pb.PostgreSQL:
-    return pb.PostgreSQL(metadata=pb.Metadata(name="db"), spec=pb.PostgreSQLSpec(cluster="15/main", first_copy="n1"))
+    return pb.PostgreSQL(
+        metadata=pb.Metadata(name="db", group="shop"), spec=pb.PostgreSQLSpec(cluster="15/main", first_copy="n1")
+    )
 
 
 def address(interface: pb.Interface, *nodes: str) -> pb.VirtualIP:
@@ -59,7 +61,7 @@ def replace_n1(objects: GroupObjects, interfaces: dict[str, list[str]] = ETH0) -
 
 def test_successor_inherits_settings_but_first_copy_goes_to_the_node_with_the_data() -> None:
     files, db, status = directory(), database(), in_sync("n1", "n2")
-    status.copies["db"].CopyFrom(pb.Copies(primary="n1", partner="n2"))
+    status.copies["db"].CopyFrom(pb.Copies(system="7", primary="n1", partner="n2"))
     objects = shop(files, db, status=status)
     check_can_lose_node(objects, "n1")
     replace_n1(objects)

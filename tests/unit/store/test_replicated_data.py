@@ -1,0 +1,293 @@
+"""Test every kind of replicated data against every operation that must know which nodes have it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+
+import pytest
+
+from hasys.api.schema.kinds import RESOURCES, Ref, copy_object, unwrap_resource
+from hasys.api.schema.quorum_mode_restrictions import check_two_node_replication
+from hasys.cli.output import site_takeover_forecast
+from hasys.config import Member, NodeConfig
+from hasys.config.replacement_request import Replacement
+from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
+from hasys.model.errors import Refused
+from hasys.model.placement_records import GroupRecord, Phase
+from hasys.placement import node_selection, replicated_data
+from hasys.placement.replicated_data.base import ReplicatedData
+from hasys.store import peer_replacement
+from hasys.store.backup_restore import Backup, prepare_restored_state
+from hasys.store.leader.directory_replica_status import replica_views
+from hasys.store.sites import switchover
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.membership import replacement
+from hasys.workflows.membership.group_nodes import GroupObjects, check_can_lose_node
+from tests.support.messages import has_message
+from tests.support.placement.decisions import decide
+from tests.support.store.replicated_data import (
+    DATA_KINDS,
+    AddData,
+    add_promotable,
+    add_unrecorded_volume,
+    add_volume,
+    store_resource,
+)
+from tests.support.store.two_sites import GROUP, NOW, SITES, TwoSites
+
+WITHOUT_REPLICAS = {
+    "Application", "Command", "ConfigFile", "Database", "Delay", "DnsName", "LoadBalancer", "NetbiosName", "Pooler",
+    "Share", "SharedDisk", "SystemdUnit", "VirtualIP",
+}  # fmt: skip
+
+
+@pytest.fixture(autouse=True)
+def no_local_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(site_takeover_forecast, "read_lag", lambda *_: None)
+    monkeypatch.setattr(
+        site_takeover_forecast, "_inspect_database", lambda *_: site_takeover_forecast.LocalReplicaState()
+    )
+
+
+def build(add: AddData, standby: str, *, is_current: bool) -> TwoSites:
+    """Return a store whose group runs on n1. The Standby has the higher priority, which must never decide."""
+    sites = TwoSites(standby, "n1")
+    add(sites, standby, is_current)
+    return sites
+
+
+def config_of(node: str) -> NodeConfig:
+    member = Member(node, "Voter", ("127.0.0.1",), 1, 2, 3, site=SITES[node])
+    return cast(NodeConfig, SimpleNamespace(name=node, me=member, cluster_id="", data_dir=Path("/unused")))
+
+
+def objects_of(sites: TwoSites) -> GroupObjects:
+    resources = map(unwrap_resource, sites.machine.members_of("db").values())
+    return GroupObjects(sites.stored(GROUP).group, list(filter(None, resources)))
+
+
+def place(sites: TwoSites, *operations: Operation) -> GroupRecord:
+    return decide(sites.view(*operations), NOW).groups.get("db", sites.record)
+
+
+def can_start(sites: TwoSites, node: str) -> bool:
+    view = sites.view()
+    return not node_selection.find_obstacle(node, view.groups["db"], view)
+
+
+def recover_site(sites: TwoSites) -> str:
+    """Let dr1 take over from the lost first site, and return the forecast."""
+    (forecast,) = site_takeover_forecast.forecast_takeover(sites.machine, config_of("dr1"))
+    sites.take_over("dr1", planned=False, without=() if forecast.local_is_usable else ("db",))
+    sites.lost = {"n1", "n2"}
+    return forecast.text
+
+
+def restore(sites: TwoSites) -> None:
+    sites.load(prepare_restored_state(Backup(api.BackupHeader(), sites.machine.snapshot()), config_of("n1")))
+
+
+def explain_refused_removal(sites: TwoSites, node: str) -> str:
+    try:
+        check_can_lose_node(objects_of(sites), node)
+    except Refused as refusal:
+        return str(refusal)
+    return ""
+
+
+# ---------------------------------------------------------------- the operations
+def site_recovery(add: AddData) -> None:
+    sites = build(add, "dr1", is_current=True)
+    forecast = recover_site(sites)
+    assert place(sites).assignment.node == "dr1"
+    assert forecast != site_takeover_forecast.STARTS_HERE, "the forecast must say what is lost"
+    sites.lost.clear()
+    assert add is add_volume or not can_start(sites, "n1"), "only DRBD compares its replicas itself"
+
+
+def site_recovery_from_outdated_replica(add: AddData) -> None:
+    sites = build(add, "dr1", is_current=False)
+    forecast = recover_site(sites)
+    outcome = "unknown_loss" if place(sites).assignment.node else "does_not_start"
+    assert has_message(forecast, f"takeover_forecast.{outcome}")
+
+
+def site_move(add: AddData) -> None:
+    sites = build(add, "dr1", is_current=True)
+    assert sites.apply(*switchover.build_destination_writes(sites.machine, "busan", sites.view())).done
+    assert sites.record.destination == "dr1"
+    sites.stop()
+    assert not list(switchover.list_blockers("busan", sites.view(), groups_run=False))
+    sites.take_over("dr1", planned=True)
+    assert place(sites).assignment.node == "dr1"
+
+
+def site_move_to_outdated_replica(add: AddData) -> None:
+    sites = build(add, "dr1", is_current=False)
+    assert list(switchover.list_blockers("busan", sites.view(), groups_run=True, prepared=True))
+    sites.stop()
+    assert list(switchover.list_blockers("busan", sites.view(), groups_run=False))
+
+
+def site_move_of_paused_group(add: AddData) -> None:
+    sites = TwoSites("n1", "dr1", "dr2")
+    add(sites, "dr2", True)
+    sites.change(paused=True)
+    sites.stop()
+    sites.take_over("dr1", planned=True)
+    assert place(sites).assignment.node == "dr2"
+
+
+def restore_of_backup(add: AddData) -> None:
+    sites = build(add, "n2", is_current=True)
+    restore(sites)
+    assert add is add_volume or place(sites).phase is Phase.BLOCKED, "only DRBD compares its replicas itself"
+    assert has_message(explain_refused_removal(sites, "n2"), "group_nodes.replicas_unknown")
+
+
+def node_removal(add: AddData) -> None:
+    """The removal from a group and the removal of a member make the same check."""
+    sites, redundant = build(add, "n2", is_current=False), build(add, "n2", is_current=True)
+    redundant.stop(for_move=False)
+    assert has_message(explain_refused_removal(sites, "n1"), "group_nodes.only_current_replica")
+    assert explain_refused_removal(sites, "n2") == explain_refused_removal(redundant, "n1") == ""
+
+
+def member_replacement(add: AddData) -> None:
+    for is_current in (True, False):
+        objects = objects_of(build(add, "n2", is_current=is_current))
+        view = api.GroupView(nodes={"n1": "Active", "n2": "Standby"})
+        for resource in objects.resources:
+            if isinstance(resource, pb.ReplicatedDirectory):
+                view.resources.add(name=resource.metadata.name, copies=replica_views(objects.group, resource, None))
+        assert any(replacement._find_obstacles(objects, view, "n2", is_remote=False)) is not is_current
+
+
+def replacement_of_lost_peer(add: AddData) -> None:
+    sites = build(add, "n2", is_current=False)
+    if add is add_promotable:
+        faults = check_two_node_replication(sites.machine.members_of("db").values(), sites.machine, "safe")
+        assert has_message(next(faults).message, "validation.promotable_needs_witness")
+        return
+    assert list(peer_replacement.find_groups_at_risk(sites.machine, "n2", "n1", ())) == ["db"]
+    sites.load(peer_replacement.build_state(sites.machine, config_of("n2"), Replacement(config_of("n1").me, 1)))
+    assert (can_start(sites, "n1"), can_start(sites, "n2")) == (False, True)
+
+
+def forced_failover(add: AddData) -> None:
+    failover = Operation("op", OperationType.FAILOVER, group="db", node="n2")
+    assert place(build(add, "n2", is_current=True), failover).assignment.node == "n2"
+    sites = build(add, "n2", is_current=False)
+    assert place(sites, failover).assignment.node == "n1"
+    sites.write(forced := place(sites, replace(failover, accept_loss=True)))
+    assert forced.assignment.node == "n2"
+    assert can_start(sites, "n2") or forced.loss_accepted_epoch == forced.assignment.epoch
+
+
+OPERATIONS = (
+    site_recovery, site_recovery_from_outdated_replica, site_move, site_move_to_outdated_replica,
+    site_move_of_paused_group, restore_of_backup, node_removal, member_replacement, replacement_of_lost_peer,
+    forced_failover,
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("operation", OPERATIONS)
+@pytest.mark.parametrize("kind", DATA_KINDS)
+def test_operation_knows_who_has_the_data(kind: str, operation: Callable[[AddData], None]) -> None:
+    operation(DATA_KINDS[kind])
+
+
+def test_every_kind_of_resource_is_in_the_table_or_has_no_replicas() -> None:
+    assert RESOURCES.keys() - WITHOUT_REPLICAS == DATA_KINDS.keys()
+    assert not any(RESOURCES[kind].has_replicas for kind in WITHOUT_REPLICAS)
+
+
+# ---------------------------------------------------------------- a new kind
+def add_invented(sites: TwoSites, standby: str, is_current: bool) -> None:
+    """Add a Delay whose message lists the nodes that have its data, the primary first."""
+    status = {"message": " ".join([sites.record.assignment.node, *[standby] * is_current])}
+    store_resource(sites, pb.Object(delay={"metadata": {"name": "queue", "group": "db"}, "status": status}))
+
+
+class Invented(ReplicatedData):
+    is_recorded = True
+
+    @staticmethod
+    def list_names(group: Group) -> list[str]:
+        return [resource.name for resource in group.resources if resource.kind == "Delay"]
+
+    @property
+    def current_nodes(self) -> list[str]:
+        return next(resource.message.split() for resource in self.group.resources if resource.name == self.name)
+
+    @property
+    def last_primary(self) -> str:
+        return next(iter(self.current_nodes), "")
+
+    def explain_loss(self, node: str, view: ClusterView) -> str:
+        return "" if self.is_in_sync(node) else "its queue is outdated"
+
+    def forced_to(self, record: GroupRecord, node: str, view: ClusterView) -> GroupRecord:
+        return replace(record, loss_accepted_epoch=record.assignment.epoch + 1)
+
+    def reset_status(self, status: pb.ResourceStatus, source: str) -> None:
+        status.message = source
+
+
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_new_kind_needs_an_adapter_and_nothing_else(
+    operation: Callable[[AddData], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with pytest.raises(AssertionError):
+        operation(add_invented)
+    monkeypatch.setattr(replicated_data, "ADAPTERS", (*replicated_data.ADAPTERS, Invented))
+    operation(add_invented)
+
+
+# ---------------------------------------------------------------- single kinds
+SERVER = Ref("OcfResource", "db", "server")
+
+
+def change_instance(sites: TwoSites, node: str, **fields: object) -> None:
+    obj = copy_object(sites.stored(SERVER))
+    for name, value in fields.items():
+        setattr(obj.ocf_resource.status.promotion.instances[node], name, value)
+    store_resource(sites, obj)
+
+
+def test_recovered_instance_applies_what_it_received_and_survives_a_restart() -> None:
+    sites = build(add_promotable, "dr1", is_current=True)
+    forecast = recover_site(sites)
+    assert has_message(forecast, "takeover_forecast.unknown_lag")
+    assert has_message(forecast, "takeover_forecast.overwrites_others", names="server")
+    demotion = sites.stored(SERVER).ocf_resource.status.promotion.notifications[0]
+    assert (demotion.type, demotion.operation, demotion.node) == ("post", "demote", "n1")
+    change_instance(sites, "dr1", data="Restarted")
+    assert place(sites).assignment.node == "dr1"
+
+
+def test_instance_that_never_followed_a_primary_is_not_recovered() -> None:
+    sites = build(add_promotable, "dr1", is_current=True)
+    change_instance(sites, "dr1", data="Restarted", term=0)
+    assert has_message(recover_site(sites), "takeover_forecast.replica_outdated", group="db", node="dr1")
+    assert place(sites).phase is Phase.BLOCKED
+
+
+def test_status_offers_to_start_a_restored_group_from_an_instance_that_had_the_data() -> None:
+    sites = build(add_promotable, "n2", is_current=False)
+    restore(sites)
+    assert has_message(place(sites).reason, "placement.restore_needs_choice", node="n1")
+
+
+def test_volume_without_a_record_counts_as_data() -> None:
+    sites = TwoSites("n1", "n2", "dr1")
+    add_unrecorded_volume(sites)
+    assert explain_refused_removal(sites, "n2") == ""
+    sites.stop(for_move=False)
+    assert has_message(explain_refused_removal(sites, "n1"), "group_nodes.replicas_unknown")
+    assert has_message(recover_site(sites), "takeover_forecast.unknown_lag")
