@@ -27,7 +27,7 @@ pathlib.Path("/srv/state").write_text("saved")
 CLEANUP_SCRIPT = """
 import pathlib, sys
 from hasys.config.node_yaml_parser import load
-from hasys.node import runtime_cleanup
+from hasys.node.installation import runtime_cleanup
 assert runtime_cleanup.clean_up(load(pathlib.Path(sys.argv[1])))
 """
 
