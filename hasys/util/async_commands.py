@@ -5,7 +5,6 @@ anyio's own functions wait for a killed process, so one that hangs on a disk wou
 
 from __future__ import annotations
 
-import time
 from collections.abc import Hashable
 from typing import Unpack
 
@@ -17,7 +16,6 @@ from hasys.util.commands import Argv, CommandHung, CommandTimeout, Options, Proc
 
 MAX_OUTPUT_BYTES = 256 * 1024
 """The amount of output that a :class:`CommandRunner` keeps."""
-_KILL_POLL_SECONDS = 0.002
 
 
 async def run(
@@ -32,18 +30,13 @@ async def run(
                 await anyio.wait_readable(process.fileno())
     finally:
         try:
-            if process.kill() and wait_after_kill:
-                await _wait_for_exit(process)
+            process.kill()
+            with anyio.CancelScope(shield=True):
+                while wait_after_kill and process.is_dying():  # noqa: ASYNC110  # Old kernels have no pidfd.
+                    await anyio.sleep(commands.KILL_POLL_SECONDS)
         finally:
             process.close()
     return result.check() if check else result
-
-
-async def _wait_for_exit(process: Process) -> None:
-    deadline = time.monotonic() + commands.KILL_TIMEOUT_SECONDS
-    with anyio.CancelScope(shield=True):
-        while process.is_running and time.monotonic() < deadline:  # noqa: ASYNC110  # Old kernels have no pidfd.
-            await anyio.sleep(_KILL_POLL_SECONDS)
 
 
 class CommandRunner:

@@ -41,16 +41,17 @@ NO_TIMEOUT = math.inf
 """The timeout for a call that its caller cancels, and whose progress cannot be seen in its own processes."""
 KILL_TIMEOUT_SECONDS = 1.0
 """The time that a killed program may take to exit before it is abandoned."""
+KILL_POLL_SECONDS = 0.005
 LATE_OUTPUT_SECONDS = 1.0
 """How long to read after a program has exited. A daemon that it started may never close the inherited pipe."""
 MINIMAL_ENVIRONMENT: Mapping[str, str] = {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}
 _INTERRUPT_SECONDS = 0.25
 _MIN_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.001, 1.0
 _MAX_PIPE_BYTES = 1 << 20
-_PLAIN_WORD = re.compile(r"[\w@./-]+")
+_PLAIN_WORD = re.compile(r"[\w/][\w@./-]*")
 
-_abandoned: dict[Hashable, subprocess.Popen[bytes]] = {}
-"""The processes that have survived SIGKILL, by key."""
+_abandoned: set[Process] = set()
+"""The programs that were killed but had not exited when their call returned."""
 
 
 class CommandError(Refused, OSError):
@@ -88,6 +89,7 @@ class Options(TypedDict, total=False):
     capture: bool
     """With False, the program writes to the standard streams of this process."""
     merge_stderr: bool
+    """Whether both streams become one: the result's ``stdout``, or without ``capture`` this process's stderr."""
     max_output_bytes: int
     """The amount that is kept from the start of each stream. The default is everything."""
     new_session: bool
@@ -153,8 +155,8 @@ def output_or_empty(argv: Argv, *, timeout: float, check: bool = True, **options
 def untranslated_environment() -> dict[str, str]:
     """Return the environment of this process, with a locale in which output can be parsed."""
     # With the notification socket, systemd's tools would report in the name of this service.
-    inherited = {name: value for name, value in os.environ.items() if name not in ("LANGUAGE", "NOTIFY_SOCKET")}
-    return {**inherited, "LC_ALL": "C.UTF-8"}
+    inherited = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
+    return {**inherited, "LC_ALL": "C.UTF-8", "LANGUAGE": "C"}
 
 
 class Process:
@@ -163,8 +165,11 @@ class Process:
     def __init__(self, argv: Argv, *, timeout: float, **options: Unpack[Options]) -> None:
         self._argv, self._timeout, self._options = argv, timeout, options
         self._key = options.get("key", tuple(argv))
-        if (hung := _abandoned.get(self._key)) is not None:
-            raise CommandHung(msg("resource.command_not_exited", "process {pid} has not exited", pid=hung.pid), argv)
+        for old in list(_abandoned):
+            if not (pids := old._survivors()):
+                _abandoned.discard(old)
+            elif old._key == self._key and time.monotonic() >= old._exit_deadline:
+                raise CommandHung(msg("resource.command_not_exited", "process {pid} has not exited", pid=pids[0]), argv)
         self._pipes = selectors.DefaultSelector()
         self._child = child = _spawn(argv, options)
         self._stdin, self._stdout, self._stderr = bytearray(options.get("stdin", b"")), bytearray(), bytearray()
@@ -176,6 +181,9 @@ class Process:
         self._last_event = self._last_sample = time.monotonic()
         self._deadline, self._read_until = self._last_event + timeout, math.inf
         self._activity: object = None
+        self._killed: dict[int, int | None] = {}
+        """The start time of each killed descendant, by its ID."""
+        self._exit_deadline = math.inf
 
     def __enter__(self) -> Process:
         return self
@@ -185,9 +193,9 @@ class Process:
             if kind is KeyboardInterrupt:  # The program has had Ctrl-C too, and may be cleaning up.
                 with suppress(subprocess.TimeoutExpired):
                     self._child.wait(_INTERRUPT_SECONDS)
-            if self.kill():
-                with suppress(subprocess.TimeoutExpired):
-                    self._child.wait(KILL_TIMEOUT_SECONDS)
+            self.kill()
+            while self.is_dying():
+                time.sleep(KILL_POLL_SECONDS)
         finally:
             self.close()
 
@@ -234,36 +242,37 @@ class Process:
         """Return a descriptor that is readable when a pipe is ready. Windows has none."""
         return self._pipes.fileno()
 
-    @property
-    def is_running(self) -> bool:
-        return self._child.poll() is None
-
-    def kill(self) -> bool:
-        """Kill the program and its descendants without waiting for them. Return False if it had already exited."""
-        if not self.is_running:
-            return False
+    def kill(self) -> None:
+        """Kill the program and its descendants without waiting for them, unless it has exited."""
+        if self._child.poll() is not None or self._exit_deadline < math.inf:
+            return
+        self._exit_deadline = time.monotonic() + KILL_TIMEOUT_SECONDS
         if sys.platform == "win32":
             self._child.kill()
-        else:
-            group = [-self._child.pid] if self._options.get("new_session") else []
-            for pid in (*procfs.process_tree(self._child.pid), *group):
-                with suppress(ProcessLookupError, PermissionError):
-                    os.kill(pid, signal.SIGKILL)
-        return True
+            return
+        child, *descendants = procfs.process_tree(self._child.pid)
+        self._killed = {pid: procfs.started_at(pid) for pid in descendants}
+        for pid in (-child if self._options.get("new_session") else child, *descendants):
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, signal.SIGKILL)
+
+    def is_dying(self) -> bool:
+        """After :meth:`kill`, return whether a process has not exited yet and still has time to."""
+        return bool(self._survivors()) and time.monotonic() < self._exit_deadline
 
     def close(self) -> None:
         """Close the pipes without blocking. A program that still runs is killed and abandoned."""
-        if self.kill():
-            _abandoned[self._key] = self._child
-            threading.Thread(target=self._reap, daemon=True).start()
+        self.kill()
+        if self._survivors():
+            _abandoned.add(self)
+            threading.Thread(target=self._child.wait, daemon=True).start()  # This avoids a zombie process.
         self._pipes.close()
         for pipe in filter(None, (self._child.stdin, self._child.stdout, self._child.stderr)):
             pipe.close()
 
-    def _reap(self) -> None:
-        self._child.wait()
-        if _abandoned.get(self._key) is self._child:
-            _abandoned.pop(self._key, None)
+    def _survivors(self) -> list[int]:
+        descendants = [pid for pid, start in self._killed.items() if start and procfs.started_at(pid) == start]
+        return [self._child.pid, *descendants] if self._child.poll() is None else descendants
 
     def _sleep(self) -> None:
         if self._pipes.get_map():
@@ -314,7 +323,7 @@ def _spawn(argv: Argv, options: Options) -> subprocess.Popen[bytes]:
             argv,
             bufsize=0,
             stdin=subprocess.PIPE if options.get("stdin") else subprocess.DEVNULL,
-            stdout=output,
+            stdout=output or (sys.stderr if options.get("merge_stderr") else None),
             stderr=subprocess.STDOUT if options.get("merge_stderr") else output,
             env=options["environment"] if "environment" in options else untranslated_environment(),
             cwd=options.get("cwd"),
@@ -336,5 +345,7 @@ def _describe(argv: Argv) -> str:
     words = [decode_output(os.fsencode(word)) for word in argv]
     if os.path.basename(words[0]) in ("setpriv", "runuser") and "--" in words[:-1]:
         words = words[words.index("--") + 1 :]
-    operands = takewhile(_PLAIN_WORD.fullmatch, (word for word in words[1:] if not word.startswith("--")))
+    operands = takewhile(
+        _PLAIN_WORD.fullmatch, (word for word in words[1:] if word not in ("--", "--no-ask-password", "--now"))
+    )
     return " ".join([words[0], *operands])[:120]

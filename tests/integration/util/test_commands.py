@@ -6,7 +6,8 @@ import os
 import select
 import signal
 import threading
-from contextlib import suppress
+import time
+from contextlib import closing, suppress
 from functools import partial
 from types import SimpleNamespace
 
@@ -31,7 +32,7 @@ def run(request):
 
 @pytest.fixture
 def clock(monkeypatch):
-    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now)
+    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now, sleep=time.sleep)
     monkeypatch.setattr(commands, "time", clock)
     return clock
 
@@ -64,9 +65,10 @@ def test_path_in_the_output_names_its_file(run, tmp_path, name):
     assert run(["cat", path]).stdout == "found"
 
 
-def test_error_names_the_program_without_its_secrets(run):
+@pytest.mark.parametrize("secret", [["--password", "x"], ["-px"], ["password=x"], ["alter role a password 'x'"]])
+def test_error_names_the_program_without_its_secrets(run, secret):
     with pytest.raises(CommandError) as caught:
-        run(["setpriv", "--", "false", "--password=secret", "start", "alter role x password 'secret'"])
+        run(["setpriv", "--", "false", "start", *secret])
     assert has_message(str(caught.value), "adoption.command_failed", command="false start")
 
 
@@ -82,7 +84,7 @@ def test_program_is_untranslated_and_cannot_notify_systemd(run, monkeypatch):
     for name in ("LC_ALL", "LANGUAGE", "NOTIFY_SOCKET"):
         monkeypatch.setenv(name, "ko")
     command = ["printenv", "LC_ALL", "LANGUAGE", "NOTIFY_SOCKET"]
-    assert run(command, check=False).stdout.split() == ["C.UTF-8"]
+    assert run(command, check=False).stdout.split() == ["C.UTF-8", "C"]
     assert run(command, environment=os.environ).stdout.split() == ["ko"] * 3
 
 
@@ -128,6 +130,25 @@ def test_process_that_survives_the_kill_is_abandoned_and_not_started_again(run, 
         reaper.join()
     assert procfs.stat(spared[0]) is None
     assert run(["true"], key="disk").status == 0
+
+
+def test_descendant_that_survives_the_kill_counts_as_hung_only_after_its_time_to_exit(clock, monkeypatch):
+    kill = os.kill
+    with (
+        monkeypatch.context() as patch,
+        closing(Process(["sh", "-c", "sleep 600 & echo $$ $!; wait"], timeout=5, key="mount")) as process,
+    ):
+        child, helper = map(int, next(process.lines()).split())
+        patch.setattr(os, "kill", lambda pid, number: pid == helper or kill(pid, number))
+        process.kill()
+        assert has_exited(child)
+    try:
+        assert commands.run(["true"], timeout=5, key="mount").status == 0
+        clock.now += commands.KILL_TIMEOUT_SECONDS
+        with pytest.raises(CommandHung, match=pattern("resource.command_not_exited", pid=helper)):
+            commands.run(["true"], timeout=5, key="mount")
+    finally:
+        kill(helper, signal.SIGKILL)
 
 
 def test_long_work_of_a_descendant_is_killed_only_once_it_stalls(clock, tmp_path):
