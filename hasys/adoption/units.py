@@ -6,24 +6,20 @@ A unit is kept off by a drop-in and is not disabled, so a reversal restores exac
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 from pathlib import Path
 
-from hasys.adoption import commands
 from hasys.adoption.product import Inspection
 from hasys.linux import cgroup
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.util.files import replace_file
+from hasys.util import systemd
 
-UNIT_DIR = Path("/etc/systemd/system")
 DROP_IN_NAME = "zz-hasys-adopted.conf"
-_DROP_IN = """\
+_COMMENT = """\
 # hasys has taken over the service that this unit managed, and the two must not run together.
 # 'hasys adopt {product} --revert' hands the service back and removes this file.
-[Unit]
-ConditionPathExists=!{path}
-
+"""
+_SETTINGS = """
 [Service]
 Restart=no
 KillMode=process
@@ -37,20 +33,14 @@ done
 """
 
 
-def show(unit: str, *names: str) -> dict[str, str]:
-    """Return properties of a unit."""
-    _, output = commands.run(["systemctl", "show", f"--property={','.join(names)}", "--", unit])
-    return {name: value for name, _, value in (line.partition("=") for line in output.splitlines())}
-
-
 def is_active(unit: str) -> bool:
     """Return whether the unit is running, starting or stopping."""
-    return show(unit, "ActiveState").get("ActiveState", "inactive") not in ("inactive", "failed")
+    return systemd.show(unit, "ActiveState")["ActiveState"] not in ("", "inactive", "failed")
 
 
 def processes(unit: str) -> list[int]:
     """Return the processes in the unit's cgroup."""
-    path, root = show(unit, "ControlGroup").get("ControlGroup", ""), cgroup.mount_point()
+    path, root = systemd.show(unit, "ControlGroup")["ControlGroup"], cgroup.mount_point()
     return cgroup.processes(f"{root}{path}") if path and root is not None else []
 
 
@@ -74,13 +64,12 @@ def block(unit: str, product: str, *, runs_stop_commands: bool = False) -> None:
     By default, the unit's stop commands no longer run either, because they often remove an address or stop the service.
     """
     path = _drop_in_path(unit)
-    text = _DROP_IN.format(product=product, path=path) + ("" if runs_stop_commands else _NO_STOP_COMMANDS)
+    settings = _SETTINGS + ("" if runs_stop_commands else _NO_STOP_COMMANDS)
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        replace_file(path, text.encode(), mode=0o644)
+        systemd.block_start(path, _COMMENT.format(product=product), settings=settings)
     except OSError as error:
         raise cannot_change(path, error) from None
-    commands.run(["systemctl", "daemon-reload"])
+    systemd.control("daemon-reload")
 
 
 def is_blocked(unit: str) -> bool:
@@ -92,16 +81,14 @@ def unblock(unit: str) -> None:
     """Undo :func:`block`."""
     path = _drop_in_path(unit)
     try:
-        path.unlink(missing_ok=True)
+        systemd.remove_drop_in(path)
     except OSError as error:
         raise cannot_change(path, error) from None
-    with suppress(OSError):  # The user has other drop-ins.
-        path.parent.rmdir()
-    commands.run(["systemctl", "daemon-reload"])
+    systemd.control("daemon-reload")
 
 
 def _drop_in_path(unit: str) -> Path:
-    return UNIT_DIR / f"{unit if unit.endswith('.service') else unit + '.service'}.d" / DROP_IN_NAME
+    return systemd.UNIT_DIR / f"{unit if unit.endswith('.service') else unit + '.service'}.d" / DROP_IN_NAME
 
 
 def cannot_change(path: Path, error: OSError) -> Refused:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import subprocess
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
@@ -15,6 +14,7 @@ from hasys.comparison.examination import Examiner, Fact, References
 from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.comparison.packages import open_database
 from hasys.comparison.requirements import Requirements
+from hasys.util import commands
 
 MAX_FACTS = 3000
 """The number of keys that are examined for one group, including those from other nodes."""
@@ -61,7 +61,7 @@ class Collector:
         return self._machine.has_changed()
 
     def collect(self, requests: Mapping[str, GroupRequest], digest_key: bytes) -> dict[str, GroupResult]:
-        """Return the facts of each group. Raise ``SubprocessError`` or ``OSError`` if ``rpm`` fails."""
+        """Return the facts of each group. Raise ``OSError`` if ``rpm`` fails."""
         machine = self._machine
         machine.begin_pass({path for request in requests.values() for path in request.requirements.managed_paths})
         host = socket.gethostname()
@@ -108,7 +108,9 @@ class Collector:
             *("--invert-match", "--regexp=^[[:space:]]*\\([#;]\\|$\\)", "--"),
             *(self._machine.root + path for path in sorted(paths)),
         ]
-        output, environment = b"", {"LC_ALL": "C", "PATH": "/usr/bin:/bin"}
+        output, timeout = b"", 2 * _READ_TIMEOUT_SECONDS  # timeout(1) ends grep first, which keeps partial output.
         with contextlib.suppress(OSError):
-            output = subprocess.run(command, capture_output=True, env=environment, check=False).stdout
+            output = commands.run(
+                command, timeout=timeout, check=False, environment=commands.MINIMAL_ENVIRONMENT
+            ).stdout_bytes
         return References.of(significant_lines(output[:MAX_TEXT_BYTES].decode("latin-1")))

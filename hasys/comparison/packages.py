@@ -5,13 +5,13 @@ from __future__ import annotations
 import hashlib
 import re
 import shutil
-import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache, cached_property
 
 from hasys.comparison.machine import Machine, open_without_blocking
+from hasys.util import commands
 
 DPKG_STATUS, DPKG_INFO = "/var/lib/dpkg/status", "/var/lib/dpkg/info"
 _RPM_DATABASES = ("/var/lib/rpm/rpmdb.sqlite", "/var/lib/rpm/Packages", "/var/lib/rpm/Packages.db")
@@ -177,10 +177,10 @@ class RpmDatabase(PackageDatabase):
         super().__init__(machine, packages)
 
     def _query(self, *arguments: str) -> list[str]:
-        """Return the lines that a query prints, or nothing if it finds nothing. Raise ``SubprocessError``."""
+        """Return the lines that a query prints, or nothing if it finds nothing. Raise ``OSError``."""
         command = [shutil.which("rpm") or "rpm", "--root", self._root, "-q", *arguments]
-        result = subprocess.run(command, capture_output=True, timeout=_RPM_TIMEOUT_SECONDS, check=False)
-        return [] if result.returncode else result.stdout.decode(errors="replace").splitlines()
+        result = commands.run(command, timeout=_RPM_TIMEOUT_SECONDS, check=False)
+        return [] if result.status else result.stdout.splitlines()
 
     def _find_owner(self, path: str) -> str:
         return next(iter(self._query("--qf", r"%{NAME}\n", "-f", "--", path)), "")

@@ -7,7 +7,6 @@ do before Linux 5.8. Vendors backport that fix independently of anything else, s
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from functools import cache
 
@@ -16,6 +15,7 @@ from hasys.directories.fuse import mount
 from hasys.directories.storage import bind_mounts
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import commands
 
 _PROBE_TIMEOUT_SECONDS = 30.0
 
@@ -34,7 +34,7 @@ def check_kernel() -> None:
         raise Refused(error.strerror) from None
     try:
         status, output = _run_probe()
-    except (OSError, subprocess.TimeoutExpired) as error:
+    except OSError as error:
         status, output = 1, str(error)
     if status == syncfs_probe.EXIT_ERROR_NOT_REPORTED:
         raise Refused(
@@ -58,5 +58,5 @@ def check_kernel() -> None:
 def _run_probe() -> tuple[int, str]:
     """Return the exit status of the probe and its error output."""
     command = [sys.executable, "-I", "-S", syncfs_probe.__file__]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=_PROBE_TIMEOUT_SECONDS, check=False)
-    return result.returncode, result.stderr.strip()
+    result = commands.run(command, timeout=_PROBE_TIMEOUT_SECONDS, check=False)
+    return result.status, result.stderr.strip()

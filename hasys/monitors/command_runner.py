@@ -20,6 +20,7 @@ from anyio import to_thread
 from hasys.linux.cgroup_migration import move_until_none_left
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.model.output_decoding import decode_output
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec
@@ -95,7 +96,7 @@ class MonitorCommandRunner:
                 _read_output(read_fd, output)
             os.close(read_fd)
             os.close(write_fd)
-        return CommandResult(child.code, output.decode("utf-8", "replace").replace("\0", ""))
+        return CommandResult(child.code, decode_output(bytes(output)).replace("\0", ""))
 
     async def _move_descendants(self, child: process.Process, destination: Cgroup, pipe: Path) -> None:
         """End the command, and let the programs that it has started run on without the agent."""

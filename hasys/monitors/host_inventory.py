@@ -12,7 +12,6 @@ import os
 import pwd
 import socket
 import stat
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -25,6 +24,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.linux.disks.stable_names import stable_name
 from hasys.model import mount_table
 from hasys.model.coded_messages import concat, msg
+from hasys.util import commands
 from hasys.v1 import api_pb2 as api
 
 COMMAND_TIMEOUT_SECONDS = 4.0
@@ -46,16 +46,12 @@ UNIT_DIRECTORIES = tuple(map(Path, (
 )))  # fmt: skip
 
 RunCommand = Callable[[Sequence[str]], str]
-"""Runs a command and returns its output. Raises ``OSError`` or ``subprocess.SubprocessError``."""
+"""Runs a command and returns its output. Raises ``OSError``."""
 
 
 def run_command(argv: Sequence[str]) -> str:
     """Run a command in the C locale with a timeout, and return its standard output."""
-    environment = {**os.environ, "LC_ALL": "C.UTF-8"}
-    result = subprocess.run(
-        argv, capture_output=True, text=True, check=True, timeout=COMMAND_TIMEOUT_SECONDS, env=environment
-    )
-    return result.stdout
+    return commands.run(argv, timeout=COMMAND_TIMEOUT_SECONDS).stdout
 
 
 def collect_inventory(node: str, paths: Iterable[str] = (), run: RunCommand = run_command) -> api.InventoryResponse:
@@ -76,7 +72,7 @@ def collect_inventory(node: str, paths: Iterable[str] = (), run: RunCommand = ru
                 missing.append(
                     msg("inventory.program_missing", "{field}: {program} not found", field=field, program=e.filename)
                 )
-        except (OSError, subprocess.SubprocessError, ValueError) as e:
+        except (OSError, ValueError) as e:
             missing.append(concat(field, ": ", str(e)))
     set_prose(response, missing=missing)
     return response

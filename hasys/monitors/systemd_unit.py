@@ -6,11 +6,13 @@ import anyio
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.model.unit_status import UnitStatus, parse_units
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.command_runner import MonitorCommandRunner
+from hasys.util import systemd
 from hasys.v1 import monitors_pb2 as mpb
 
-UNIT_PROPERTIES = "LoadState,ActiveState,SubState,Result,ConsistsOf"
+UNIT_PROPERTIES = ("LoadState", "ActiveState", "SubState", "Result", "ConsistsOf")
 SYSTEMCTL_TIMEOUT_SECONDS = 2.0
 """How long to wait for systemd. A hung systemd says nothing about the service."""
 RUNNING_STATES = ("active", "reloading", "refreshing", "activating")
@@ -38,8 +40,8 @@ class ServiceCheck(Check):
                 (properties,) = await self._read_properties(unit)
                 result = self._evaluate_unit(unit, properties)
                 # A unit without a process of its own represents other units, as Debian's postgresql.service does.
-                subunits = [name for name in properties.get("ConsistsOf", "").split() if name.endswith(".service")]
-                if result.ok and properties.get("SubState") == "exited" and subunits:
+                subunits = [name for name in properties["ConsistsOf"].split() if name.endswith(".service")]
+                if result.ok and properties["SubState"] == "exited" and subunits:
                     failures = map(self._detect_unexpected_exit, subunits, await self._read_properties(*subunits))
                     return next((failure for failure in failures if failure is not None and not failure.ok), result)
                 return result
@@ -56,21 +58,16 @@ class ServiceCheck(Check):
             inconclusive=True,
         )
 
-    async def _read_properties(self, *units: str) -> list[dict[str, str]]:
+    async def _read_properties(self, *units: str) -> list[UnitStatus]:
         """Return the properties of each unit. Raises ``HasysError`` if ``systemctl`` fails."""
-        result = await self._runner.run(("systemctl", "show", "--property", UNIT_PROPERTIES, "--", *units))
+        result = await self._runner.run(systemd.command_line(*systemd.show_arguments(units, UNIT_PROPERTIES)))
         if result.exit_code != 0:
             raise HasysError(result.output.strip()[:200])
-        blocks = result.output.split("\n\n")
-        return [dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in blocks]
+        return parse_units(result.output)
 
-    def _detect_unexpected_exit(self, unit: str, properties: dict[str, str]) -> CheckResult | None:
+    def _detect_unexpected_exit(self, unit: str, properties: UnitStatus) -> CheckResult | None:
         """Return the result for a service that exited without being stopped, or None if it did not."""
-        active_state, sub_state, result = (
-            properties.get("ActiveState", ""),
-            properties.get("SubState", ""),
-            properties.get("Result", ""),
-        )
+        active_state, sub_state, result = properties["ActiveState"], properties["SubState"], properties["Result"]
         if "auto-restart" in sub_state:
             reaction = self._spec.hung if result in HUNG_RESULTS else self._spec.restarting
             return self._failure_result(
@@ -87,13 +84,13 @@ class ServiceCheck(Check):
             )
         return None
 
-    def _evaluate_unit(self, unit: str, properties: dict[str, str]) -> CheckResult:
-        active_state = properties.get("ActiveState", "")
-        if properties.get("LoadState") == "not-found":
+    def _evaluate_unit(self, unit: str, properties: UnitStatus) -> CheckResult:
+        active_state = properties["ActiveState"]
+        if properties["LoadState"] == "not-found":
             return self._failure_result(
                 msg("check.unit_missing", "{unit} does not exist", unit=unit), self._spec.not_started
             )
-        if properties.get("LoadState") == "masked" and active_state == "inactive":
+        if properties["LoadState"] == "masked" and active_state == "inactive":
             return self._failure_result(msg("check.unit_masked", "{unit} is masked", unit=unit), self._spec.not_started)
         if (failure := self._detect_unexpected_exit(unit, properties)) is not None:
             return failure

@@ -11,7 +11,6 @@ import os
 import re
 import shlex
 import shutil
-import subprocess
 import sys
 import time
 from collections.abc import Sequence
@@ -21,18 +20,19 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.model import node_jobs
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.node_jobs import JobReport
-from hasys.node import systemd
+from hasys.model.output_decoding import decode_output
 from hasys.node.certificates.remote_renewal import exchange_certificate
 from hasys.node.shared_witness.registry import WORKER_VARIABLE
-from hasys.util import dataclass_json
+from hasys.util import commands, dataclass_json, systemd
 from hasys.util.files import ensure_private_directory, sync_directory
 from hasys.util.install_hints import DNF, detect_package_manager
 
 REBOOT_REQUIRED_FILES = (Path("/run/reboot-required"), Path("/run/reboot-needed"))
 """The files with which packages request a reboot on Debian and on SUSE."""
+_QUERY_TIMEOUT_SECONDS = 300.0
 _DNF_REBOOT_QUERY = ("env", "LC_ALL=C", "timeout", "20", "dnf", "--disablerepo=*", "needs-restarting", "-r")
 KEPT_JOBS = 20
 """The number of jobs whose output stays on the machine."""
@@ -97,16 +97,12 @@ class Job:
         # KillMode keeps alive the daemons that the command starts.
         settings = ("Environment=DEBIAN_FRONTEND=noninteractive", "KillMode=process", "User=root")
         arguments = ["--quiet", "--collect", f"--unit={self._unit}", f"--working-directory={self._directory}"]
-        result = subprocess.run(
-            ["systemd-run", *arguments, *(f"--property={setting}" for setting in settings), "/bin/sh", "script"],
-            capture_output=True, text=True, check=False,
-        )  # fmt: skip
-        if result.returncode:
-            raise Refused(concat("systemd-run: ", " ".join(result.stderr.split())))
+        arguments += [f"--property={setting}" for setting in settings]
+        commands.run(["systemd-run", *arguments, "/bin/sh", "script"], timeout=systemd.TIMEOUT_SECONDS)
 
     def cancel(self) -> None:
         """End all processes of the job, if it is running."""
-        _query("systemctl", "kill", self._unit)
+        systemd.control("kill", self._unit, check=False)
 
     def wait(self) -> JobReport:
         """Return the report once the job has ended, or after a limited time."""
@@ -132,7 +128,9 @@ class Job:
 
     def _has_unit_ended(self) -> bool:
         """Return whether systemd confirms that the unit is gone. It does not respond while it is being upgraded."""
-        return _query("systemctl", "show", "--property=ActiveState", "--value", self._unit) in ("inactive", "failed")
+        with suppress(commands.CommandError):
+            return systemd.show(self._unit, "ActiveState")["ActiveState"] in ("inactive", "failed")
+        return False
 
 
 def is_reboot_required(*, can_query_dnf: bool) -> bool:
@@ -151,17 +149,17 @@ def _is_shutdown_pending(start_marker: Path) -> bool:
     # logind waits for inhibitors, such as that of unattended-upgrades, before systemd begins to stop.
     logind = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
     is_preparing = _query("busctl", "--timeout=5", "get-property", *logind, "PreparingForShutdown").endswith("true")
-    return is_preparing or _query("systemctl", "is-system-running") == "stopping"
+    return is_preparing or systemd.is_shutting_down()
 
 
 def _query(*command: str) -> str:
-    return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
+    return commands.run(command, timeout=_QUERY_TIMEOUT_SECONDS, check=False).stdout.strip()
 
 
 def _read_end(file: Path) -> str:
     try:
         with file.open("rb") as stream:
             stream.seek(max(0, stream.seek(0, os.SEEK_END) - _MAX_REPLY_BYTES))
-            return stream.read().decode("utf-8", "replace")
+            return decode_output(stream.read())
     except FileNotFoundError:
         return ""

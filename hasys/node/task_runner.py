@@ -18,7 +18,7 @@ from hasys.api.client.impersonation import REQUESTER_VARIABLE
 from hasys.api.server.task_directory import START_SECONDS, TaskDirectory
 from hasys.config import CONFIG_VARIABLE
 from hasys.model.task_states import CANCELLED, FAILED, RUNNING, SUCCEEDED
-from hasys.node import systemd
+from hasys.util import systemd
 from hasys.util.files import create_and_sync_file, memory_file
 from hasys.v1 import api_pb2 as api
 

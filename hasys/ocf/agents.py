@@ -5,8 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import signal
-import subprocess
 from dataclasses import replace
 from difflib import get_close_matches
 from functools import lru_cache
@@ -17,6 +15,7 @@ from hasys.model.coded_messages import msg, program_output
 from hasys.ocf.environment import base_environment, ocf_root, split_agent_name
 from hasys.ocf.exit_codes import exit_reason
 from hasys.ocf.metadata import AgentError, Metadata, parse_metadata
+from hasys.util import commands
 from hasys.util.files import signature
 from hasys.util.install_hints import install_command
 
@@ -64,27 +63,21 @@ def load_metadata(agent: str) -> Metadata:
 def _read_metadata(agent: str, path: Path, version: object) -> Metadata:
     """Run the ``meta-data`` action. ``version`` identifies the content of the file for the cache."""
     try:
-        child = subprocess.Popen(
-            [path, "meta-data"], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, cwd="/",
-            env=base_environment(agent, split_agent_name(agent)[1]), start_new_session=True,
+        result = commands.run(
+            [path, "meta-data"], timeout=METADATA_TIMEOUT_SECONDS, check=False, cwd="/", new_session=True,
+            environment=base_environment(agent, split_agent_name(agent)[1]),
         )  # fmt: skip
+    except commands.CommandTimeout:
+        raise AgentError(
+            msg("ocf.metadata_timeout", "meta-data timed out after {seconds:g} s", seconds=METADATA_TIMEOUT_SECONDS)
+        ) from None
     except OSError as error:
         raise AgentError(f"{path}: {error.strerror}") from None
-    with child:
-        try:
-            output, errors = child.communicate(timeout=METADATA_TIMEOUT_SECONDS)
-        except subprocess.TimeoutExpired:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(child.pid, signal.SIGKILL)
-            message = msg(
-                "ocf.metadata_timeout", "meta-data timed out after {seconds:g} s", seconds=METADATA_TIMEOUT_SECONDS
-            )
-            raise AgentError(message) from None
-    if child.returncode and b"</resource-agent>" not in output:
-        reason = exit_reason(errors.decode(errors="replace"))
-        message = msg("ocf.metadata_failed", "meta-data exited with status {status}", status=child.returncode)
+    if result.status and b"</resource-agent>" not in result.stdout_bytes:
+        reason = exit_reason(result.stderr)
+        message = msg("ocf.metadata_failed", "meta-data exited with status {status}", status=result.status)
         raise AgentError(message + (program_output(f" ({reason})") if reason else ""))
-    metadata = parse_metadata(output)
+    metadata = parse_metadata(result.stdout_bytes)
     return replace(metadata, undeclared=_find_parameters_in_source(path) - {p.name for p in metadata.parameters})
 
 

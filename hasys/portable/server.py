@@ -1,17 +1,17 @@
-"""The event loop, the signals, the child processes and the resource limits of the store process."""
+"""The event loop, the signals and the resource limits of the store process."""
 
 from __future__ import annotations
 
 import asyncio
 import signal
 import sys
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from typing import Any
 
-__all__ = ["on_stop_signal", "reserve_resources", "run_child", "run_event_loop"]
+__all__ = ["on_stop_signal", "reserve_resources", "run_event_loop"]
 
 if sys.platform == "win32":
-    from hasys.portable.windows.server import on_stop_signal, reserve_resources, run_child, run_event_loop
+    from hasys.portable.windows.server import on_stop_signal, reserve_resources, run_event_loop
 else:
     import resource
 
@@ -33,8 +33,3 @@ else:
         _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # There is a connection for each node.
         memory_lock.lock(on_fault=True)
-
-    async def run_child(command: Sequence[str]) -> None:
-        """Run a program without input, and wait until it exits. Raise ``OSError`` if it cannot be started."""
-        process = await asyncio.create_subprocess_exec(*command, stdin=asyncio.subprocess.DEVNULL)
-        await process.wait()

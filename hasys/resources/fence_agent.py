@@ -10,6 +10,7 @@ environment or a log.
 
 from __future__ import annotations
 
+import os
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,9 +22,11 @@ from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import escape_to_one_line
+from hasys.model.output_decoding import decode_output
 from hasys.model.text_file_decoding import decode
-from hasys.resources.system_commands import MAX_OUTPUT_BYTES, CommandRunner
-from hasys.util.files import check_private, memory_file
+from hasys.util import async_commands, commands
+from hasys.util.async_commands import MAX_OUTPUT_BYTES
+from hasys.util.files import check_private
 from hasys.util.install_hints import install_command
 from hasys.v1 import objects_pb2 as pb
 
@@ -108,35 +111,40 @@ def describe_failure(agent: str, action: str, result: AgentResult) -> str:
 async def read_metadata(program: str, timeout: float) -> str:
     """Return the XML in which the agent describes itself, or "" if it does not."""
     try:
-        with memory_file(b"action=metadata\n") as stdin:
-            code, output = await CommandRunner().run([program], timeout, stdin=stdin, new_session=True)
+        return (await _run(program, "action=metadata\n", timeout)).check().stdout
     except OSError:
         return ""
-    return output if code == 0 else ""
 
 
 async def run_agent(program: str, options: dict[str, str], timeout: float) -> AgentResult:
     """Run an agent once, and kill it after ``timeout`` seconds. Raise :class:`FenceFailed` if it cannot start."""
     try:
-        lines = "".join(f"{name}={value}\n" for name, value in options.items())
-        with memory_file(lines.encode()) as stdin:
-            code, output = await CommandRunner().run([program], timeout, stdin=stdin, new_session=True)
+        result = await _run(program, "".join(f"{name}={value}\n" for name, value in options.items()), timeout)
+    except commands.CommandTimeout:
+        return AgentResult(124, msg("fence_agent.timeout", "timed out after {seconds:g} s", seconds=timeout))
     except OSError as e:
         raise FenceFailed(f"{program}: {e.strerror}") from None
-    if code is None:
-        return AgentResult(124, msg("fence_agent.timeout", "timed out after {seconds:g} s", seconds=timeout))
-    if len(output.encode()) >= MAX_OUTPUT_BYTES:
-        output = output.rpartition("\n")[0]  # The last line was cut off, possibly in the middle of a secret.
-    # Mask first, because a secret no longer matches once it has been cut or escaped.
-    return AgentResult(code, escape_to_one_line(_redact(output, options).strip()[-_MAX_OUTPUT_CHARS:]))
+    if len(output := result.stdout_bytes) >= MAX_OUTPUT_BYTES:
+        output = output.rpartition(b"\n")[0]  # The last line was cut off, possibly in the middle of a secret.
+    # Mask first, because a secret no longer matches once it has been decoded, cut or escaped.
+    text = decode_output(_redact(output, options))
+    return AgentResult(result.status, escape_to_one_line(text.strip()[-_MAX_OUTPUT_CHARS:]))
 
 
-def _redact(text: str, options: dict[str, str]) -> str:
+async def _run(program: str, stdin: str, timeout: float) -> commands.Result:
+    # Each call has its own key, because an agent that hangs must not keep another node from being fenced.
+    return await async_commands.run(
+        [program], timeout=timeout, check=False, stdin=stdin.encode(), environment=os.environ, key=object(),
+        merge_stderr=True, max_output_bytes=MAX_OUTPUT_BYTES, new_session=True,
+    )  # fmt: skip
+
+
+def _redact(text: bytes, options: dict[str, str]) -> bytes:
     """Return ``text`` with every secret that the agent echoed masked out."""
     # The longest value comes first, because one secret may contain another.
     for name, value in sorted(options.items(), key=lambda option: -len(option[1])):
         if len(value) > 2 and any(keyword in name for keyword in ("passw", "secret", "token", "community")):
-            text = text.replace(value, "***")
+            text = text.replace(value.encode(), b"***").replace(value.encode("cp949", "replace"), b"***")
     return text
 
 

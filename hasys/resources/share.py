@@ -27,7 +27,8 @@ from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.mount_table import Mount
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
 from hasys.resources.kind_registration import Implementation
-from hasys.resources.system_commands import CommandHung, CommandRunner
+from hasys.util.async_commands import CommandRunner
+from hasys.util.commands import CommandHung
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.util.install_hints import install_command
 from hasys.v1 import objects_pb2 as pb

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import sys
 from collections.abc import Sequence
+from contextlib import closing
 
 from hasys.config import NodeConfig
 from hasys.model.node_jobs import is_job_command
-from hasys.portable.server import run_child
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
+from hasys.util import commands
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
+STEP_TIMEOUT_SECONDS = 900.0
 HELPER_COMMAND = (sys.executable, "-P", "-m", "hasys.node.witness_job_step")
 
 
@@ -51,7 +54,11 @@ class WitnessJobRunner:
                 started = pending
 
     async def _run_step(self, name: str) -> None:
+        command = (*HELPER_COMMAND, str(self._config.path), name)
         try:
-            await run_child((*HELPER_COMMAND, str(self._config.path), name))
+            step = commands.Process(command, timeout=STEP_TIMEOUT_SECONDS, capture=False, environment=os.environ)
+            with closing(step):
+                while step.poll() is None:  # noqa: ASYNC110  # The event loop of Windows cannot wait for a process.
+                    await asyncio.sleep(step.pause)
         except OSError as error:
             log.warning("cannot run %s: %s", name, error)

@@ -13,7 +13,6 @@ import errno
 import json
 import os
 import shutil
-import subprocess
 import time
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, fields, replace
@@ -23,6 +22,7 @@ from typing import Any
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
+from hasys.util import commands
 from hasys.util.files import replace_file, sync_directory
 
 MAX_RESERVE_BYTES = 1 << 30
@@ -307,11 +307,9 @@ def _sync_file_system(path: Path) -> None:
 
 
 def _run(*argv: str | Path) -> None:
-    result = subprocess.run(
-        argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False
-    )
-    if result.returncode:
-        raise OSError(errno.EIO, next(iter(result.stderr.splitlines()), f"{argv[0]} exited with {result.returncode}"))
+    result = commands.run(argv, timeout=commands.UNTIL_STALLED, check=False)
+    if result.status:
+        raise OSError(errno.EIO, next(iter(result.stderr.splitlines()), f"{argv[0]} exited with {result.status}"))
 
 
 def _unused_name(path: Path) -> Path:

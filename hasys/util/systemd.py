@@ -60,15 +60,15 @@ def control(*arguments: str, timeout: float = TIMEOUT_SECONDS, check: bool = Tru
     return commands.run(command_line(*arguments), timeout=timeout, check=check, cwd="/")
 
 
-def show(unit: str, *properties: str, check: bool = True) -> UnitStatus:
-    """Return the named properties of a unit, or all. Without ``check``, they are empty if systemd refuses."""
-    return parse_units(control(*show_arguments([unit], properties), check=check).exact_stdout)[0]
+def show(unit: str, *properties: str) -> UnitStatus:
+    """Return the named properties of a unit, or all."""
+    return parse_units(control(*show_arguments([unit], properties)).exact_stdout)[0]
 
 
-def list_active_services(*patterns: str, check: bool = True) -> list[str]:
+def list_active_services(*patterns: str) -> list[str]:
     """Return the active services whose names match one of the patterns, or all."""
     options = ("--plain", "--no-legend", "--full", "--type=service", "--state=active")
-    output = control("list-units", *options, "--", *patterns, check=check).stdout
+    output = control("list-units", *options, "--", *patterns).stdout
     return [line.split()[0] for line in output.split("\n") if line.strip()]
 
 

@@ -9,33 +9,34 @@ from collections.abc import Collection
 from contextlib import closing, suppress
 from pathlib import Path
 
-from hasys.adoption import commands, units
+from hasys.adoption import units
+from hasys.adoption.commands import wait_until
 from hasys.adoption.keepalived import handover_config
 from hasys.adoption.keepalived.installation import Installation, addresses_of, local_addresses
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import systemd
 from hasys.util.files import replace_file
 
 MASTER_TIMEOUT_SECONDS = 90.0
 """How long keepalived may take to become MASTER. It needs three advertisement intervals, after its checks pass."""
 EXIT_TIMEOUT_SECONDS = 30.0
-RUNTIME_UNIT_DIR = Path("/run/systemd/system")
 
 
 def kill(unit: str) -> None:
     """End keepalived without its cleanup, and keep it off. Programs that its scripts started keep running."""
     units.block(unit, "keepalived")
-    main = int(units.show(unit, "MainPID").get("MainPID", "0"))
+    main = int(systemd.show(unit, "MainPID")["MainPID"] or "0")
     pids = sorted((pid for pid in units.processes(unit) if _is_keepalived(pid)), key=lambda pid: pid == main)
     # The parent would restart a killed child, and a child cleans up when its parent dies.
     for number in (signal.SIGSTOP, signal.SIGKILL):
         for pid in pids:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
-    if not commands.wait_until(lambda: not units.is_active(unit), EXIT_TIMEOUT_SECONDS):
+    if not wait_until(lambda: not units.is_active(unit), EXIT_TIMEOUT_SECONDS):
         raise Refused(msg("adopt_keepalived.still_active", "{unit} is still active", unit=unit))
-    commands.run(["systemctl", "reset-failed", "--", unit], check=False)
+    systemd.control("reset-failed", "--", unit, check=False)
 
 
 def _is_keepalived(pid: int) -> bool:
@@ -67,17 +68,17 @@ def start_for_handover(unit: str, installation: Installation, held: Collection[s
     kill(unit)
     discard_handover(unit, installation)
     text, placeholders = handover_config.render(installation.read_entries(), held)
-    match = re.search(r"argv\[\]=(.*?) ; ignore_errors", units.show(unit, "ExecStart").get("ExecStart", ""))
+    match = re.search(r"argv\[\]=(.*?) ; ignore_errors", systemd.show(unit, "ExecStart")["ExecStart"])
     command = f'{match[1] if match else "/usr/sbin/keepalived"} --use-file="{installation.handover_config}"'
     _write(installation.handover_config, text, 0o600)
     _write(_runtime_drop_in(unit), f"[Unit]\nConditionPathExists=\n[Service]\nExecStart=\nExecStart={command}\n", 0o644)
-    commands.run(["systemctl", "daemon-reload"])
-    commands.run(["systemctl", "start", "--", unit])
+    systemd.control("daemon-reload")
+    systemd.control("start", "--", unit)
 
     def is_master() -> bool:
         return local_addresses() >= set(placeholders)
 
-    commands.wait_until(lambda: is_master() or not units.is_active(unit), MASTER_TIMEOUT_SECONDS)
+    wait_until(lambda: is_master() or not units.is_active(unit), MASTER_TIMEOUT_SECONDS)
     if not is_master():
         raise Refused(
             msg(
@@ -91,7 +92,7 @@ def start_for_handover(unit: str, installation: Installation, held: Collection[s
 def discard_handover(unit: str, installation: Installation) -> None:
     """Remove what :func:`start_for_handover` has left, after keepalived was killed."""
     _remove_runtime_drop_in(unit)
-    commands.run(["systemctl", "daemon-reload"])
+    systemd.control("daemon-reload")
     installation.handover_config.unlink(missing_ok=True)
     with closing(RouteNetlink()) as rtnetlink:
         rtnetlink.delete_addresses([a for a in rtnetlink.addresses() if handover_config.is_placeholder(a.address)])
@@ -103,11 +104,11 @@ def resume(unit: str, installation: Installation, held: Collection[str]) -> None
         # The guard has fenced them since. As MASTER, keepalived would add them although another node may have them.
         kill(unit)
         discard_handover(unit, installation)
-    if _runtime_drop_in(unit).exists() and (main := int(units.show(unit, "MainPID").get("MainPID", "0"))):
+    if _runtime_drop_in(unit).exists() and (main := int(systemd.show(unit, "MainPID")["MainPID"] or "0")):
         _write(installation.handover_config, handover_config.render_redirect(installation.config), 0o600)
         with suppress(ProcessLookupError):
             os.kill(main, signal.SIGHUP)
-        if not commands.wait_until(_are_placeholders_gone, EXIT_TIMEOUT_SECONDS):
+        if not wait_until(_are_placeholders_gone, EXIT_TIMEOUT_SECONDS):
             raise Refused(
                 msg(
                     "adopt_keepalived.not_reloaded",
@@ -118,7 +119,7 @@ def resume(unit: str, installation: Installation, held: Collection[str]) -> None
             )
     _remove_runtime_drop_in(unit)
     units.unblock(unit)
-    commands.run(["systemctl", "start", "--", unit])
+    systemd.control("start", "--", unit)
 
 
 def _are_placeholders_gone() -> bool:
@@ -126,7 +127,7 @@ def _are_placeholders_gone() -> bool:
 
 
 def _runtime_drop_in(unit: str) -> Path:
-    return RUNTIME_UNIT_DIR / f"{unit}.d" / "zzz-hasys-handover.conf"
+    return systemd.RUNTIME_DIR / f"{unit}.d" / "zzz-hasys-handover.conf"
 
 
 def _remove_runtime_drop_in(unit: str) -> None:

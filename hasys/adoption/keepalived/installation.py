@@ -14,7 +14,6 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.adoption import units
 from hasys.importing import keepalived
 from hasys.importing.keepalived import preprocessor
 from hasys.importing.keepalived.addresses import ADDRESS_BLOCKS
@@ -27,6 +26,7 @@ from hasys.importing.keepalived.stop_script_detection import read_script_file
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import systemd
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 DEFAULT_UNIT = "keepalived.service"
@@ -113,7 +113,7 @@ def _is_replaceable(path: Path) -> bool:
 
 def find_running_installation(unit: str, config: str = "") -> Installation | None:
     """Return the configuration of the keepalived that the unit runs, or None if it is not running."""
-    pid = units.show(unit, "MainPID").get("MainPID", "0")
+    pid = systemd.show(unit, "MainPID")["MainPID"] or "0"
     try:
         arguments = Path(f"/proc/{pid}/cmdline").read_bytes().rstrip(b"\0").split(b"\0")
     except OSError:

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 
-from hasys.adoption import commands, units
+from hasys.adoption import units
 from hasys.adoption.pacemaker.cib import Cib, ClusterStatus
 from hasys.adoption.pacemaker.inspection import PACEMAKER_UNIT, inspect_cluster, translate_cib
 from hasys.adoption.pacemaker.settings import Settings
@@ -22,14 +22,14 @@ from hasys.adoption.pacemaker.tools import CIB_FILE, PacemakerTools
 from hasys.adoption.product import AdoptionPlan, Inspection, Product, Step
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import systemd
 from hasys.util.files import replace_file
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.5
 WAIT_SECONDS = 120.0
 """The limit of each wait. A Pacemaker that has just started waits 20 s for a DC by default before it probes."""
-RUNTIME_UNIT_DIR = Path("/run/systemd/system")
-_UNIT_OVERRIDE = b"[Unit]\nBefore=pacemaker.service pacemaker_remote.service\n\n[Service]\nRestart=no\n"
+_UNIT_OVERRIDE = "[Unit]\nBefore=pacemaker.service pacemaker_remote.service\n\n[Service]\nRestart=no\n"
 
 
 class Pacemaker(Product):
@@ -72,7 +72,7 @@ class Pacemaker(Product):
         for unit in stack:
             units.block(unit, "pacemaker", runs_stop_commands=True)
         for unit in reversed(stack):
-            commands.run(["systemctl", "stop", "--", unit], timeout=WAIT_SECONDS)
+            systemd.control("stop", "--", unit, timeout=WAIT_SECONDS)
 
     def start(self, step: Step) -> None:
         settings = Settings.decode(step.settings)
@@ -120,8 +120,8 @@ class Pacemaker(Product):
         stack = settings.units[step.node]
         for unit in stack:
             units.unblock(unit)
-        commands.run(["systemctl", "reset-failed", "--", *stack], check=False)  # This resets the start limits.
-        commands.run(["systemctl", "start", "--", *stack], timeout=WAIT_SECONDS)
+        systemd.control("reset-failed", "--", *stack, check=False)  # This resets the start limits.
+        systemd.control("start", "--", *stack, timeout=WAIT_SECONDS)
 
     def _explain_unsaved(self) -> str:
         if self._tools.read_saved_cib().is_in_maintenance:
@@ -301,7 +301,7 @@ def _set_unit_overrides(step: Step, groups: Collection[str]) -> None:
     has its own drop-in, it would count as a difference between the Active and the Standby.
     """
     files = {
-        RUNTIME_UNIT_DIR / f"{resource.spec.unit}.d" / "50-pacemaker.conf": group in groups
+        systemd.RUNTIME_DIR / f"{resource.spec.unit}.d" / "50-pacemaker.conf": group in groups
         for group, resources in step.resources.items()
         for resource in resources
         if isinstance(resource, pb.SystemdUnit)
@@ -311,9 +311,8 @@ def _set_unit_overrides(step: Step, groups: Collection[str]) -> None:
             if not is_needed:
                 file.unlink(missing_ok=True)
             elif not file.exists():
-                file.parent.mkdir(exist_ok=True)
-                replace_file(file, _UNIT_OVERRIDE, mode=0o644)
+                systemd.write_drop_in(file, _UNIT_OVERRIDE)
     except OSError as error:
         raise Refused(f"{error.filename}: {error.strerror}") from None
     if files:
-        commands.run(["systemctl", "daemon-reload"])
+        systemd.control("daemon-reload")

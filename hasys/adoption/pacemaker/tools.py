@@ -8,17 +8,17 @@ from __future__ import annotations
 import tempfile
 from pathlib import Path
 
-from hasys.adoption import commands
 from hasys.adoption.pacemaker.cib import MAINTENANCE, MARKER, Action, Cib, ClusterStatus, parse_actions
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import commands
 
 CIB_FILE = Path("/var/lib/pacemaker/cib/cib.xml")
 TIMEOUT_SECONDS = 30.0
 
 
 def _run(*command: str) -> str:
-    return commands.run(command, timeout=TIMEOUT_SECONDS)[1]
+    return commands.run(command, timeout=TIMEOUT_SECONDS).stdout
 
 
 class PacemakerTools:

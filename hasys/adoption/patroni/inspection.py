@@ -27,9 +27,8 @@ from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.local_instance_discovery import (
     PostgresCluster,
     find_cluster,
-    read_setting_query_result,
+    query_setting,
     setpriv_prefix,
-    start_setting_query,
 )
 
 
@@ -187,9 +186,9 @@ def locate_server(data: Path, name: str) -> PostgresCluster:
 def _read_values(cluster: PostgresCluster) -> dict[str, str]:
     names = (*plan.FORCED_SETTINGS, "max_slot_wal_keep_size", "max_wal_senders")
     values = {}
-    for name, query in [(name, start_setting_query(cluster, name)) for name in names]:
+    for name in names:
         with suppress(PermanentError):  # This version of PostgreSQL lacks the setting.
-            values[name] = read_setting_query_result(cluster.config.parent, query)
+            values[name] = query_setting(cluster, name)
     return values
 
 

@@ -11,12 +11,13 @@ from typing import Any
 
 import yaml
 
-from hasys.adoption import commands
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.distribution_unit import read_environment
 from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
+from hasys.util import commands, systemd
 
+CONTROL_TIMEOUT_SECONDS = 60.0
 _COMMAND = re.compile(r"argv\[\]=(?:\S+ )*?(/\S*/patroni)(?: ([^\s;-]\S*))? ;")
 _VARIABLE = re.compile(r"\$\{?(\w+)\}?")
 _OVERRIDES = {
@@ -71,7 +72,8 @@ class Installation:
         """Run patronictl, which reads the distributed store even while Patroni is stopped, and return its output."""
         options = ["-c", self.config_path] if self.config_path else []
         command = [*setpriv_prefix(self.user), str(self.program.with_name("patronictl")), *options, *arguments]
-        return commands.run(command, variables={"HOME": "/", **self.environment})[1]
+        environment = {**commands.untranslated_environment(), "HOME": "/", **self.environment}
+        return commands.run(command, timeout=CONTROL_TIMEOUT_SECONDS, environment=environment).stdout
 
     def read_dynamic_config(self) -> Mapping[str, Any]:
         """Return the dynamic configuration from the distributed store."""
@@ -90,20 +92,16 @@ class Installation:
 
 def find_active_units(pattern: str) -> list[str]:
     """Return the running services whose names match a pattern."""
-    options = ["--plain", "--no-legend", "--full", "--type=service", "--state=active"]
-    output = commands.run(["systemctl", "list-units", *options, "--", pattern])[1]
-    return [line.split()[0] for line in output.splitlines() if line.strip() and not line.startswith("hasys-")]
+    return [unit for unit in systemd.list_active_services(pattern) if not unit.startswith("hasys-")]
 
 
 def read_unit(unit: str) -> tuple[dict[str, str], Mapping[str, str]]:
     """Return the properties of a unit that describe its commands, and its environment."""
-    names = "ExecStart,Environment,EnvironmentFiles,User,WorkingDirectory"
-    output = commands.run(["systemctl", "show", f"--property={names}", "--", unit])[1]
-    pairs = [(name, value) for name, _, value in (line.partition("=") for line in output.splitlines())]
-    environment = read_environment(pairs)
-    properties: dict[str, str] = {}
-    for name, value in pairs:  # A property that is a list has one line for each element.
-        properties[name] = properties.get(name, "") + _VARIABLE.sub(lambda found: environment.get(found[1], ""), value)
+    status = systemd.show(unit, "ExecStart", "Environment", "EnvironmentFiles", "User", "WorkingDirectory")
+    environment = read_environment(status)
+    properties = {
+        name: _VARIABLE.sub(lambda found: environment.get(found[1], ""), status[name]) for name in status.properties
+    }
     return properties, environment
 
 

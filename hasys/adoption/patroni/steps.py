@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from hasys.adoption import commands, units
+from hasys.adoption import units
 from hasys.adoption.patroni import plan, vip_manager
 from hasys.adoption.patroni.inspection import inspect, locate_server
 from hasys.adoption.patroni.installation import is_on, read_installation
@@ -26,6 +26,7 @@ from hasys.resources.postgresql.local_instance_discovery import PostgresCluster,
 from hasys.resources.postgresql.server import find_postmasters
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
 from hasys.resources.postgresql.slots import files as slot_files
+from hasys.util import systemd
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.1
@@ -140,7 +141,7 @@ class _LocalMember:
             self._wait_until_replica_yields()
             units.unblock(self._settings.unit)
             self._update(is_port_yielded=True)
-            commands.run(["systemctl", "start", "--", self._settings.unit])
+            systemd.control("start", "--", self._settings.unit)
         self._update(is_shared=True, is_port_yielded=True)
         try:
             _wait_until(
@@ -259,7 +260,7 @@ class _LocalMember:
             for manager in self._read_vip_managers():
                 vip_manager.start_on_leader(manager)
         for unit in self._settings.vip_units:
-            commands.run(["systemctl", "start", "--", unit], check=self._is_holder)
+            systemd.control("start", "--", unit, check=self._is_holder)
         if self._api.status():
             self._set_paused(False)
         elif is_on(self._installation.read_dynamic_config().get("pause")):
@@ -313,7 +314,7 @@ class _LocalMember:
 
 def _kill(unit: str) -> None:
     """Stop a blocked unit without letting it clean up. Patroni would stop PostgreSQL, and vip-manager its address."""
-    commands.run(["systemctl", "kill", "--kill-who=main", "--signal=SIGKILL", "--", unit], check=False)
+    systemd.control("kill", "--kill-who=main", "--signal=SIGKILL", "--", unit, check=False)
     # Without this mode, systemd would also stop the units that require this one, such as a connection pooler.
-    commands.run(["systemctl", "stop", "--job-mode=ignore-dependencies", "--", unit], check=units.is_active(unit))
-    commands.run(["systemctl", "reset-failed", "--", unit], check=False)
+    systemd.control("stop", "--job-mode=ignore-dependencies", "--", unit, check=units.is_active(unit))
+    systemd.control("reset-failed", "--", unit, check=False)

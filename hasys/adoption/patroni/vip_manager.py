@@ -14,13 +14,16 @@ from pathlib import Path
 
 import yaml
 
-from hasys.adoption import commands, units
+from hasys.adoption import units
+from hasys.adoption.commands import wait_until
 from hasys.adoption.patroni.installation import find_active_units, read_unit
 from hasys.linux.netlink import IFA_F_PERMANENT, InterfaceAddress, RouteNetlink
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import commands, systemd
 
+IP_TIMEOUT_SECONDS = 60.0
 LOOPBACK_LIFETIME_SECONDS = 4
 """The time that vip-manager has to read the leader key. It is far shorter than a failover of Patroni."""
 _LOOPBACK_INDEX = 1
@@ -59,18 +62,18 @@ def start_on_leader(manager: VipManager) -> None:
     vip-manager removes the address when it starts, and adds it again once it has read the leader key. The address is
     therefore also on the loopback interface in that time. It expires there by itself if this process is killed.
     """
-    address, start = strip_prefix_length(manager.address), ["systemctl", "start", "--", manager.unit]
+    address = strip_prefix_length(manager.address)
     before = _find_assignments(address)
     if not before or _is_permanent_on_loopback(address) or units.is_active(manager.unit):
-        commands.run(start)
+        systemd.control("start", "--", manager.unit)
         return
     lifetime = ["valid_lft", str(LOOPBACK_LIFETIME_SECONDS), "preferred_lft", str(LOOPBACK_LIFETIME_SECONDS)]
-    commands.run(["ip", "address", "replace", address, "dev", "lo", *lifetime])
+    commands.run(["ip", "address", "replace", address, "dev", "lo", *lifetime], timeout=IP_TIMEOUT_SECONDS)
     try:
-        commands.run(start)
-        commands.wait_until(lambda: bool(_find_assignments(address) - before), LOOPBACK_LIFETIME_SECONDS)
+        systemd.control("start", "--", manager.unit)
+        wait_until(lambda: bool(_find_assignments(address) - before), LOOPBACK_LIFETIME_SECONDS)
     finally:
-        commands.run(["ip", "address", "flush", "dev", "lo", "to", address], check=False)
+        commands.run(["ip", "address", "flush", "dev", "lo", "to", address], timeout=IP_TIMEOUT_SECONDS, check=False)
 
 
 def _find_assignments(address: str) -> set[InterfaceAddress]:

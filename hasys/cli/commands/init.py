@@ -26,7 +26,6 @@ from hasys.model.detection import Detection
 from hasys.model.durations import UNITS, parse_nanoseconds
 from hasys.model.timing import PROFILES, format_seconds
 from hasys.node import paths as node_paths
-from hasys.node import systemd
 from hasys.node.config_discovery import load_local_config
 from hasys.node.creation.arbiter_setting import ArbiterOptions, check_no_bucket_options
 from hasys.node.creation.bootstrap import (
@@ -43,6 +42,7 @@ from hasys.node.creation.init_validation import ClusterPlan, assign_sites, check
 from hasys.node.creation.router_check import find_default_router
 from hasys.node.doctor.host_checks import require_supported_machine
 from hasys.node.membership.join_server_launcher import load_local_member
+from hasys.util import systemd
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 
 _POLICY_NOTICES = {

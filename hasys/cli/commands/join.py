@@ -14,7 +14,6 @@ from hasys.config.arbiter import DISK
 from hasys.guard.arbiter_storage import StorageSlot
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.node import systemd
 from hasys.node.certificates.renewal import find_local_ca
 from hasys.node.doctor.arbiter import check_sharing, lock_lifetime_of, probe_storage
 from hasys.node.doctor.host_checks import BAD, GOOD, require_supported_machine
@@ -25,7 +24,7 @@ from hasys.node.membership.join import JoinAttempt
 from hasys.node.membership.join_summary import describe_member, wait_for_cluster
 from hasys.node.shared_witness import installation
 from hasys.node.shared_witness.registry import Registry
-from hasys.util import grpc_event_loop
+from hasys.util import grpc_event_loop, systemd
 
 
 @click.command()

@@ -29,10 +29,10 @@ from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.node import systemd
 from hasys.node.config_discovery import load_local_config
 from hasys.node.installation.systemd_unit_installer import is_service_installed, node_unit_name, stop_service
 from hasys.node.recovery import lone_node
+from hasys.util import systemd
 from hasys.v1 import api_pb2 as api
 
 _Item = TypeVar("_Item")

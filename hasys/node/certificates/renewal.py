@@ -12,7 +12,7 @@ from __future__ import annotations
 import datetime
 import json
 import math
-import subprocess
+import os
 import sys
 import threading
 import time
@@ -23,6 +23,7 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.model.errors import ConfigRefused
+from hasys.util import commands
 from hasys.util.certificate_validity import Validity, read_validity
 from hasys.util.files import replace_file
 
@@ -31,6 +32,7 @@ WARNING_DAYS = (60, 30, 14, 7, 3, 2, 1, 0)
 """The days before expiry on which the warning is repeated. Each entry begins a new warning stage."""
 CHECK_INTERVAL_SECONDS = 5.0
 """Interval between two checks. The clock is polled because it can be changed at any time."""
+COMMAND_TIMEOUT_SECONDS = 900.0
 RETRY_SECONDS = 60.0
 """Delay after a failed attempt, for example because there was no leader or the disk was full."""
 
@@ -148,5 +150,10 @@ def run_if_due(config: NodeConfig, command: Sequence[str]) -> bool:
     """Run ``command`` if a renewal or a report is due. Return False if it ran and failed."""
     with suppress(ConfigRefused, OSError):
         if is_renewal_or_report_due(effective_validity(config), read_expiry_report(config), time.time()):
-            return not subprocess.run(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False).returncode
+            try:
+                commands.run(
+                    command, timeout=COMMAND_TIMEOUT_SECONDS, capture=False, merge_stderr=True, environment=os.environ
+                )
+            except commands.CommandError:
+                return False
     return True

@@ -14,7 +14,6 @@ from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.timing import PROFILES
-from hasys.node import systemd
 from hasys.node.creation.arbiter_setting import ArbiterOptions, prepare_arbiter
 from hasys.node.creation.cluster_directory import start_command_without_systemd
 from hasys.node.creation.init_validation import ClusterPlan
@@ -22,6 +21,7 @@ from hasys.node.installation.systemd_unit_installer import install_service
 from hasys.node.membership.join_server_launcher import invite_members
 from hasys.node.membership.machine_verification import filter_local_addresses
 from hasys.portable.sockets import is_port_in_use
+from hasys.util import systemd
 from hasys.workflows.progress import ProgressCallback
 
 PROBE_TIMEOUT_SECONDS = 2.5

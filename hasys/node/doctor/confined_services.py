@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -13,6 +12,7 @@ from pathlib import Path
 
 from hasys.linux.procfs import read_value
 from hasys.model.protected_paths import is_within
+from hasys.util import commands, systemd
 from hasys.v1 import objects_pb2 as pb
 
 AUDIT_LOG = Path("/var/log/audit/audit.log")
@@ -65,7 +65,8 @@ def _describe_group(name: str, objects: Iterable[pb.Object]) -> ProtectedGroup:
         elif obj.postgresql.metadata.group == name:
             programs.append("postgres")
         elif obj.systemd_unit.metadata.group == name:
-            unit = command_output("systemctl", "show", "--property=ExecStart,MainPID", "--", obj.systemd_unit.spec.unit)
+            show = systemd.show_arguments([obj.systemd_unit.spec.unit], ["ExecStart", "MainPID"])
+            unit = command_output(*systemd.command_line(*show))
             programs += map(os.path.realpath, re.findall(r"\bpath=(\S+)", unit))
             for pid in re.findall(r"^MainPID=([1-9]\d*)$", unit, re.MULTILINE):
                 with suppress(OSError):  # The process has ended.
@@ -109,8 +110,4 @@ def _decode(key: str, value: str) -> str:
 
 def command_output(*command: str) -> str:
     """Return the output of a command, or an empty string if the program is missing or times out."""
-    try:
-        result = subprocess.run(command, capture_output=True, timeout=_COMMAND_TIMEOUT_SECONDS, check=False)
-    except (OSError, subprocess.TimeoutExpired):
-        return ""
-    return result.stdout.decode(errors="replace")
+    return commands.output_or_empty(command, timeout=_COMMAND_TIMEOUT_SECONDS, check=False)

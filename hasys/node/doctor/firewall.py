@@ -9,9 +9,7 @@ from __future__ import annotations
 
 import functools
 import ipaddress
-import os
 import re
-import subprocess
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -21,6 +19,7 @@ from hasys.config import Member
 from hasys.linux.netlink import RouteNetlink
 from hasys.model.coded_messages import msg
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
+from hasys.util import commands
 
 _TIMEOUT_SECONDS = 10.0
 """Time limit for one firewall command."""
@@ -224,11 +223,4 @@ def _make_finding(name: str, closed: list[str], fix: str) -> Finding:
 
 def _command_output(*command: str) -> str:
     """Return the untranslated output of a command, or "" if the program is missing, fails or times out."""
-    environment = {**os.environ, "LC_ALL": "C", "LANGUAGE": "C"}
-    try:
-        result = subprocess.run(
-            command, capture_output=True, text=True, timeout=_TIMEOUT_SECONDS, check=True, env=environment
-        )
-    except (OSError, subprocess.SubprocessError):
-        return ""
-    return result.stdout.strip()
+    return commands.output_or_empty(command, timeout=_TIMEOUT_SECONDS).strip()

@@ -24,10 +24,10 @@ from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.timing import format_seconds
-from hasys.node import systemd
 from hasys.node.doctor import software_versions
 from hasys.node.membership.machine_verification import describe_wrong_machine, filter_local_addresses
 from hasys.portable.sockets import is_port_in_use
+from hasys.util import systemd
 from hasys.util.certificate_validity import days_left, is_clock_behind, read_validity, wrong_clock_message
 from hasys.util.install_hints import install_command
 from hasys.util.role_lock import RoleLock

@@ -9,11 +9,12 @@ import os
 import platform
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+
+from hasys.util import commands
 
 _OPERATORS: dict[str, Callable[..., bool]] = {
     ">=": operator.ge, "<=": operator.le, "==": operator.eq, "!=": operator.ne, "<": operator.lt, ">": operator.gt,
@@ -111,13 +112,8 @@ def _program_version(program: str, pattern: str, *args: str) -> str:
     path = shutil.which(program, path=f"{os.environ.get('PATH', os.defpath)}:{_SBIN_PATH}")
     if path is None:
         return ""
-    try:
-        result = subprocess.run(
-            [path, *(args or ["--version"])], capture_output=True, text=True, timeout=_TIMEOUT_SECONDS, check=False
-        )
-    except (OSError, subprocess.SubprocessError):
-        return ""
-    match = re.search(pattern, result.stdout)
+    output = commands.output_or_empty([path, *(args or ["--version"])], timeout=_TIMEOUT_SECONDS, check=False)
+    match = re.search(pattern, output)
     return match[1] if match else ""
 
 

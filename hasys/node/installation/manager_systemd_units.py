@@ -11,9 +11,9 @@ from pathlib import Path
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT, SETTINGS_FILE
-from hasys.node import systemd
 from hasys.node.installation import unit_files
-from hasys.node.systemd import UNIT_DIR
+from hasys.util import systemd
+from hasys.util.systemd import UNIT_DIR
 from hasys.workflows.progress import ProgressCallback
 
 

@@ -14,7 +14,6 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.node import systemd
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import find_blocking_problems
 from hasys.node.installation import package_hook_files, runtime_cleanup, unit_files
@@ -22,6 +21,7 @@ from hasys.node.process_entry import hasys_command
 from hasys.node.shared_witness import service as shared_service
 from hasys.node.shared_witness.registry import Registry
 from hasys.node.supervision.process_specs import member_roles
+from hasys.util import systemd
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
 UNIT_DIR = systemd.UNIT_DIR

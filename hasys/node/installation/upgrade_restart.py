@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 import os
+import select
 import shlex
 import subprocess
 import sys
@@ -28,13 +29,12 @@ from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
 from hasys.node import paths as node_paths
-from hasys.node import systemd
 from hasys.node.installation import package_hook_files, unit_files
 from hasys.node.installation.systemd_unit_installer import node_unit_name, remove_service, render_units
 from hasys.node.membership.machine_verification import filter_local_addresses
 from hasys.node.process_entry import hasys_command
 from hasys.node.supervision.process_specs import member_roles
-from hasys.util import grpc_event_loop
+from hasys.util import commands, grpc_event_loop, systemd
 from hasys.util.files import exclusive_lock
 from hasys.util.role_lock import ProcessIdentity, RoleLock
 from hasys.v1 import api_pb2 as api
@@ -56,6 +56,7 @@ _MAX_START_FRACTION = 0.3
 systemd needs about as long again, and the lease was last renewed some time earlier. A guard that is away for longer
 loses its groups.
 """
+_LOAD_TIMEOUT_SECONDS = 300.0
 _START_SAMPLES = 3
 _POLL_SECONDS = 1.0
 _REQUIRED_HEALTHY_CHECKS = 2
@@ -253,7 +254,9 @@ def _fallback_fencing_process(config: NodeConfig) -> Iterator[None]:
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True
     )
     assert process.stdout is not None
-    if process.stdout.readline().strip() != READY:
+    has_replied = select.select([process.stdout], [], [], _LOAD_TIMEOUT_SECONDS)[0]
+    if not has_replied or process.stdout.readline().strip() != READY:
+        process.kill()
         raise Refused(
             msg(
                 "renew.stand_in_failed",
@@ -262,15 +265,16 @@ def _fallback_fencing_process(config: NodeConfig) -> Iterator[None]:
             )
         )
     yield
-    process.communicate(BACK)  # After an error, it keeps watching for a while.
+    with suppress(subprocess.TimeoutExpired):
+        process.communicate(BACK, _LOAD_TIMEOUT_SECONDS)  # After an error, it keeps watching for a while.
 
 
 def verify_installation() -> None:
     """Raise ``Refused`` if the installed version cannot be imported."""
-    result = subprocess.run(
-        [sys.executable, "-P", "-c", _IMPORT_CHECK_SCRIPT], capture_output=True, text=True, check=False
+    result = commands.run(
+        [sys.executable, "-P", "-c", _IMPORT_CHECK_SCRIPT], timeout=_LOAD_TIMEOUT_SECONDS, check=False
     )
-    if result.returncode:
+    if result.status:
         reason = (result.stderr.strip().splitlines() or [msg("renew.no_error_output", "no error output")])[-1]
         raise Refused(
             msg(
@@ -286,7 +290,7 @@ def _measure_guard_startup_time() -> float:
     durations = []
     for _ in range(_START_SAMPLES):
         started = time.monotonic()
-        subprocess.run([sys.executable, "-P", "-c", _GUARD_IMPORT_SCRIPT], check=False)
+        commands.run([sys.executable, "-P", "-c", _GUARD_IMPORT_SCRIPT], timeout=_LOAD_TIMEOUT_SECONDS, check=False)
         durations.append(time.monotonic() - started)
     return max(durations)
 

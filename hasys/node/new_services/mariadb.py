@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import pwd
 import shutil
-import subprocess
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
@@ -95,18 +94,7 @@ def init_database(directory: Path, bind_address: str, password: str) -> None:
     install = ["mariadb-install-db", "--no-defaults", f"--datadir={staging}/data", "--user=mysql", "--skip-test-db"]
     run_command(*install, "--force")  # even if the host name does not resolve
     bootstrap = [str(MARIADBD), "--no-defaults", "--bootstrap", f"--datadir={staging}/data", "--user=mysql"]
-    result = subprocess.run(
-        bootstrap, input=_CREATE_ADMIN_SQL.format(password=password), capture_output=True, text=True, check=False
-    )
-    if result.returncode:
-        raise Refused(
-            msg(
-                "new_service.command_failed",
-                "{command} failed: {output}",
-                command=MARIADBD,
-                output=" ".join(result.stderr.split())[-500:],
-            )
-        )
+    run_command(*bootstrap, stdin=_CREATE_ADMIN_SQL.format(password=password))
     os.sync()
     staging.rename(directory)
 

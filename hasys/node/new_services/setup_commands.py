@@ -2,27 +2,17 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
-
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import commands
 
 
-def run_command(*command: str) -> str:
+def run_command(*command: str, stdin: str = "") -> str:
     """Run a command and return its output. Raises :class:`Refused` with the end of its error output if it fails."""
-    if not shutil.which(command[0]):
+    result = commands.run(command, timeout=commands.UNTIL_STALLED, check=False, stdin=stdin.encode(), cwd="/")
+    if result.status:
+        output = " ".join((result.stderr or result.stdout).split())[-500:]
         raise Refused(
-            msg("new_service.command_missing", "{command} is not installed on this machine", command=command[0])
-        )
-    result = subprocess.run(command, capture_output=True, text=True, check=False, cwd="/", stdin=subprocess.DEVNULL)
-    if result.returncode:
-        raise Refused(
-            msg(
-                "new_service.command_failed",
-                "{command} failed: {output}",
-                command=command[0],
-                output=" ".join((result.stderr or result.stdout).split())[-500:],
-            )
+            msg("new_service.command_failed", "{command} failed: {output}", command=command[0], output=output)
         )
     return result.stdout

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 from hasys.node.protection import processes
 from hasys.node.protection.inspection import is_machine_unit
-from hasys.node.protection.programs import query, show_unit
+from hasys.node.protection.programs import show_unit
+from hasys.util import systemd
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,9 +21,8 @@ class Candidate:
 
 def list_candidates() -> list[Candidate]:
     """Return the services of this machine that have processes. Those with a port come first."""
-    listing = query("systemctl", "list-units", "--type=service", "--state=active", "--plain", "--no-legend", "--full")
     candidates = []
-    for unit in (line.split()[0] for line in listing.splitlines() if line.strip()):
+    for unit in systemd.list_active_services() if systemd.is_running() else ():
         if not is_machine_unit(unit) and (pids := processes.list_unit_processes(status := show_unit(unit))):
             listeners = processes.find_listeners(processes.inspect_processes(pids).sockets)
             candidates.append(Candidate(unit, status["Description"], tuple(dict.fromkeys(map(str, listeners)))))

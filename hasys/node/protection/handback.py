@@ -14,13 +14,14 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.service_protection import Findings, Handback
+from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import manager_steps, takeover
 from hasys.node.protection.programs import show_unit, systemctl
 from hasys.resources.postgresql import distribution_unit
 from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping_permissions
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
 from hasys.resources.systemd_unit.driver import remove_drop_in
-from hasys.resources.systemd_unit.systemctl import Systemctl, UnitStatus
+from hasys.util import systemd
 
 RELEASE_TIMEOUT_SECONDS = 120.0
 """The time that the agent gets to release the data of a deleted group."""
@@ -53,7 +54,7 @@ def hand_back(request: Handback, node: str) -> Findings:
     units = [status for status in map(show_unit, names) if is_holder or status["LoadState"] == "loaded"]
     for status in units:
         _restore_boot_settings(status["Id"], enable=is_holder and request.enable)
-        remove_drop_in(Systemctl().runtime_dir / f"{status['Id']}.d")
+        remove_drop_in(systemd.RUNTIME_DIR / f"{status['Id']}.d")
     systemctl("daemon-reload")
     for status in units:
         if is_holder:
@@ -117,11 +118,7 @@ def _remove_takeover_files(status: UnitStatus) -> None:
     for link in takeover.alias_links(status):
         if link.is_symlink() and link.resolve() == Path(status["FragmentPath"]).resolve():
             link.unlink()
-    drop_in = takeover.socket_drop_in(status["Id"])
-    if drop_in.exists():
-        drop_in.unlink()
-        with suppress(OSError):  # The administrator has drop-ins there too.
-            drop_in.parent.rmdir()
+    systemd.remove_drop_in(takeover.socket_drop_in(status["Id"]))
 
 
 def _units_of_cluster(name: str) -> list[str]:

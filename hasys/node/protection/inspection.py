@@ -21,15 +21,16 @@ from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Account, Findings, Listener, Prerequisites, ServiceProfile, SingleFile
+from hasys.model.unit_status import UnitStatus
 from hasys.node.protection import obstacles, processes
 from hasys.node.protection.address import list_local_addresses
 from hasys.node.protection.packages import PackageDatabase, open_package_database
 from hasys.node.protection.path_selection import PathEvidence, PathSelection, PathSelector, find_paths, is_within
 from hasys.node.protection.prerequisites import fingerprint
-from hasys.node.protection.programs import query, show_unit
+from hasys.node.protection.programs import show_unit
 from hasys.resources.config_file.managed_file import MAX_FILE_BYTES
 from hasys.resources.postgresql.distribution_unit import list_server_units
-from hasys.resources.systemd_unit.systemctl import UnitStatus
+from hasys.util import systemd
 
 MAX_SCANNED_FILES = 20_000
 """The number of files in each directory whose owners are examined."""
@@ -176,7 +177,7 @@ def inspect_service(
         files=tuple(files),
         sockets=tuple(trigger["Id"] for trigger in sockets),
         unsupervised_program=facts.names[0] if status["MainPID"] == "0" and facts.names else "",
-        is_enabled=query("systemctl", "is-enabled", "--", unit).strip() != "disabled",
+        is_enabled=systemd.control("is-enabled", "--", unit, check=False).exact_stdout.strip() != "disabled",
         start_seconds=parse_timeout(status["TimeoutStartUSec"]),
         stop_seconds=parse_timeout(status["TimeoutStopUSec"]),
         findings=Findings(found, tuple(warnings)),

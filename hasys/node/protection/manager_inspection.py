@@ -15,7 +15,8 @@ from hasys.model.manager_protection import DATA_DIRECTORY, MANAGER_UNIT, Manager
 from hasys.model.service_protection import Findings, Listener, Prerequisites, ServiceProfile
 from hasys.node.installation.systemd_unit_installer import UNIT_DIR
 from hasys.node.protection.prerequisites import fingerprint
-from hasys.node.protection.programs import query, show_unit
+from hasys.node.protection.programs import show_unit
+from hasys.util import systemd
 from hasys.util.files import read_or_empty
 
 
@@ -32,7 +33,11 @@ def inspect_manager(desired: ManagerProtection, node: str) -> tuple[ManagerCheck
         )
     arguments = read_or_empty(Path("/proc", status["MainPID"], "cmdline")).decode().split("\0")
     options = dict(pairwise(part for argument in arguments for part in argument.split("=", 1)))
-    credentials = dict(re.findall(r"^LoadCredential=(page\.\w+):(.*)", query("systemctl", "cat", MANAGER_UNIT), re.M))
+    credentials = dict(
+        re.findall(
+            r"^LoadCredential=(page\.\w+):(.*)", systemd.control("cat", MANAGER_UNIT, check=False).exact_stdout, re.M
+        )
+    )
     if options.get("--database") or Path(options.get("--data", "")).resolve() != Path(DATA_DIRECTORY):
         raise Refused(
             msg(

@@ -9,9 +9,9 @@ from itertools import islice
 
 from hasys.model.coded_messages import msg
 from hasys.model.service_protection import Listener
+from hasys.model.unit_status import UnitStatus
 from hasys.node.protection.path_selection import is_within
 from hasys.node.protection.processes import list_unit_processes, list_written_files
-from hasys.resources.systemd_unit.systemctl import UnitStatus
 
 MAX_LOCATIONS = 3
 """The number of configuration lines that a message names."""

@@ -14,8 +14,8 @@ from pathlib import Path
 from hasys.linux import procfs, syscalls
 from hasys.linux.listening_sockets import read_listening_sockets
 from hasys.model.service_protection import Listener
+from hasys.model.unit_status import UnitStatus
 from hasys.resources.application.cgroup import find_mount
-from hasys.resources.systemd_unit.systemctl import UnitStatus
 
 _IP_PKTINFO = 8
 _DELETED = " (deleted)"

@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import shlex
-import subprocess
-
-from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
-from hasys.resources.systemd_unit.systemctl import UnitStatus
+from hasys.model.unit_status import UnitStatus, parse_units
+from hasys.util import commands, systemd
 
 QUERY_TIMEOUT_SECONDS = 60.0
 CHANGE_TIMEOUT_SECONDS = 3600.0
@@ -18,47 +13,16 @@ CHANGE_TIMEOUT_SECONDS = 3600.0
 def query(*argv: str) -> str:
     """Return the output of a program, whatever its exit status, or "" if the program is not installed."""
     try:
-        return _run(argv, QUERY_TIMEOUT_SECONDS).stdout
+        return commands.run(argv, timeout=QUERY_TIMEOUT_SECONDS, check=False, cwd="/").exact_stdout
     except FileNotFoundError:
         return ""
 
 
 def systemctl(*arguments: str) -> None:
     """Run ``systemctl``. Raises :class:`Refused` with its error message if it fails."""
-    argv = ("systemctl", "--no-ask-password", *arguments)
-    result = _run(argv, CHANGE_TIMEOUT_SECONDS)
-    if result.returncode:
-        raise Refused(
-            msg(
-                "protect.command_failed",
-                "'{command}' failed: {output}",
-                command=shlex.join(("systemctl", *arguments)),
-                output=" ".join(result.stderr.split())[-300:],
-            )
-        )
+    systemd.control(*arguments, timeout=CHANGE_TIMEOUT_SECONDS)
 
 
 def show_unit(unit: str) -> UnitStatus:
-    """Return all properties of a unit. A property that systemd prints several times has one line for each value."""
-    properties: dict[str, str] = {}
-    for line in query("systemctl", "show", "--", unit).splitlines():
-        name, _, value = line.partition("=")
-        properties[name] = f"{properties[name]}\n{value}" if name in properties else value
-    return UnitStatus(properties)
-
-
-def _run(argv: tuple[str, ...], timeout: float) -> subprocess.CompletedProcess[str]:
-    try:
-        return subprocess.run(
-            argv, capture_output=True, text=True, errors="surrogateescape", check=False, cwd="/",
-            stdin=subprocess.DEVNULL, timeout=timeout, env={**os.environ, "LC_ALL": "C"},
-        )  # fmt: skip
-    except subprocess.TimeoutExpired:
-        raise Refused(
-            msg(
-                "protect.command_timeout",
-                "'{command}' did not finish within {seconds:g} s",
-                command=shlex.join(argv[:3]),
-                seconds=timeout,
-            )
-        ) from None
+    """Return all properties of a unit. They are empty if its name is invalid, or if the machine has no systemd."""
+    return parse_units(query(*systemd.command_line("show", "--", unit)))[0]

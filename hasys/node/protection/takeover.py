@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from hasys.model.service_protection import Takeover
+from hasys.model.unit_status import UnitStatus
 from hasys.node.protection.programs import show_unit, systemctl
-from hasys.resources.systemd_unit.systemctl import UnitStatus
-from hasys.util.files import PUBLIC_MODE, read_or_empty, replace_file
+from hasys.util import systemd
+from hasys.util.files import read_or_empty
 
-SYSTEM_UNIT_DIR = Path("/etc/systemd/system")
 ALIAS_DIR = Path("/usr/local/lib/systemd/system")
 """A directory in which a link gives a unit another name without enabling it."""
 SOCKET_DROP_IN = "hasys-sockets.conf"
@@ -31,8 +31,7 @@ def take_over(request: Takeover) -> None:
         text = (
             f"# Written by 'hasys protect' and removed by 'hasys unprotect'.\n[Unit]\nRequires={names}\nAfter={names}\n"
         )
-        file.parent.mkdir(exist_ok=True)
-        replace_file(file, text.encode(), PUBLIC_MODE)
+        systemd.write_drop_in(file, text)
     sockets = [name for name in status.get_list("TriggeredBy") if name.endswith(".socket")]
     systemctl("disable", "--", request.unit, *sockets)
     systemctl("daemon-reload")
@@ -42,7 +41,7 @@ def take_over(request: Takeover) -> None:
 
 
 def socket_drop_in(unit: str) -> Path:
-    return SYSTEM_UNIT_DIR / f"{unit}.d" / SOCKET_DROP_IN
+    return systemd.UNIT_DIR / f"{unit}.d" / SOCKET_DROP_IN
 
 
 def read_socket_units(unit: str) -> list[str]:

@@ -22,7 +22,6 @@ from hasys.config.node_yaml_parser import load
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, TimedOut
 from hasys.node import paths as node_paths
-from hasys.node import systemd
 from hasys.node.creation.cluster_directory import start_command_without_systemd
 from hasys.node.installation import systemd_unit_installer
 from hasys.node.membership.machine_verification import filter_local_addresses, load_local_members
@@ -31,7 +30,7 @@ from hasys.node.recovery.backup_keys import CA_DIR, CLIENT_DIR, install_missing_
 from hasys.node.shared_witness import installation
 from hasys.store import backup_restore, log_replacement
 from hasys.store.backup_restore import Backup
-from hasys.util import grpc_event_loop
+from hasys.util import grpc_event_loop, systemd
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

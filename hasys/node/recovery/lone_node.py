@@ -7,9 +7,9 @@ import asyncio
 from hasys.config import NodeConfig
 from hasys.guard.client import GuardUnavailable, connect
 from hasys.model.coded_messages import msg
-from hasys.node import systemd
 from hasys.node.installation.systemd_unit_installer import role_unit_name
 from hasys.node.recovery.quorum_override import POLL_SECONDS
+from hasys.util import systemd
 from hasys.workflows.progress import with_timeout
 
 _FENCE_TIMEOUT_SECONDS = 120.0

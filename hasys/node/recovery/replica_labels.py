@@ -10,6 +10,7 @@ from hasys.drill import namespaces
 from hasys.linux import selinux
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.util import commands
 
 
 def replica_label(path: str) -> str:
@@ -43,7 +44,7 @@ def _run_uncovered(path: str, command: Sequence[str]) -> str:
         standby_read_only_mount.unmount_in_namespace(path)
 
     try:
-        result = subprocess.run(command, preexec_fn=uncover, cwd="/", capture_output=True, check=False)
+        result = commands.run(command, timeout=commands.UNTIL_STALLED, check=False, before_exec=uncover, cwd="/")
     except subprocess.SubprocessError:
         raise Refused(
             msg(
@@ -52,8 +53,6 @@ def _run_uncovered(path: str, command: Sequence[str]) -> str:
                 path=path,
             )
         ) from None
-    except OSError as error:
-        raise Refused(f"{command[0]}: {error.strerror}") from None
-    if result.returncode:
-        raise Refused(" ".join(result.stderr.decode(errors="replace").split())[:500])
-    return result.stdout.decode(errors="replace")
+    if result.status:
+        raise Refused(" ".join(result.stderr.split())[:500])
+    return result.stdout

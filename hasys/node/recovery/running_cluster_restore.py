@@ -18,13 +18,12 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.model import node_jobs
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused, TimedOut
-from hasys.node import systemd
 from hasys.node.certificates.ca_distribution import local_context
 from hasys.node.installation import systemd_unit_installer
 from hasys.node.recovery import cluster_restore
 from hasys.store import backup_restore, log_replacement
 from hasys.store.backup_restore import Backup
-from hasys.util import grpc_event_loop
+from hasys.util import grpc_event_loop, systemd
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

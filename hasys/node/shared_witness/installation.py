@@ -9,12 +9,12 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, TimedOut
-from hasys.node import systemd
 from hasys.node.installation import systemd_unit_installer
 from hasys.node.installation import upgrade_restart as restarter
 from hasys.node.shared_witness import registry as states
 from hasys.node.shared_witness import service
 from hasys.node.shared_witness.registry import Registry, explain_unshareable, tcp_endpoints
+from hasys.util import systemd
 from hasys.workflows.progress import ProgressCallback
 
 _POLL_SECONDS = 1.0

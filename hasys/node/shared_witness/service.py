@@ -10,9 +10,9 @@ from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import TimedOut
-from hasys.node import systemd
 from hasys.node.installation import unit_files
 from hasys.node.shared_witness.registry import Registry
+from hasys.util import systemd
 from hasys.workflows.progress import ProgressCallback
 
 UNIT = "hasys-witnesses.service"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
+import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -14,7 +14,7 @@ from hasys.guard import arbiter_worker
 from hasys.guard import client as guard
 from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError, TimedOut, Unavailable, Unknown
-from hasys.node import systemd
+from hasys.util import commands, systemd
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
 from hasys.workflows.progress import ProgressCallback
@@ -55,28 +55,30 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
                 message=_run_common_stop_command(config.common_stop),
             )
         )
-    if config.arbiter is not None and config.arbiter.kind in (NFS, SMB) and systemd.is_shutting_down():
-        arbiter_worker.release_share(config.run_dir, arbiter_worker.request_timeout(config))
+    if config.arbiter is not None and config.arbiter.kind in (NFS, SMB):
+        with suppress(commands.CommandError):  # A systemd that does not respond must not fail the finished hand-over.
+            if systemd.is_shutting_down():
+                arbiter_worker.release_share(config.run_dir, arbiter_worker.request_timeout(config))
 
 
 async def _demote_if_fenced(config: NodeConfig, on_progress: ProgressCallback) -> None:
     from hasys.node.supervision.shutdown_demotion import demote_commands, find_commands
 
-    if (commands := find_commands(config)) and not await _read_remaining_leases(config):
-        await demote_commands(config, commands, on_progress)
+    if (resources := find_commands(config)) and not await _read_remaining_leases(config):
+        await demote_commands(config, resources, on_progress)
 
 
 def _run_common_stop_command(stop_command: NodeCommand) -> str:
     """Run the node's shutdown hook (``commonStop`` in node.yaml) and return a description of the result."""
     try:
-        result = subprocess.run(
-            stop_command.command, stdin=subprocess.DEVNULL, timeout=stop_command.timeout, check=False
+        result = commands.run(
+            stop_command.command, timeout=stop_command.timeout, check=False, capture=False, environment=os.environ
         )
-    except subprocess.TimeoutExpired:
+    except commands.CommandTimeout:
         return msg("hand_over.common_stop_timeout", "timed out after {seconds:g} s", seconds=stop_command.timeout)
     except OSError as e:
         return f"{stop_command.command[0]}: {e.strerror}"
-    return msg("hand_over.common_stop_exit", "exit status {status}", status=result.returncode)
+    return msg("hand_over.common_stop_exit", "exit status {status}", status=result.status)
 
 
 async def _drain_or_wait_for_fence(config: NodeConfig, on_progress: ProgressCallback) -> str:

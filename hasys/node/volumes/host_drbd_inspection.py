@@ -6,7 +6,6 @@ import os
 import platform
 import re
 import shutil
-import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,6 +19,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume, major_version
 from hasys.model.drbd_volume_config import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 from hasys.model.errors import Refused
+from hasys.util import commands
 from hasys.util.install_hints import DNF, install_command
 
 DRBD_CONFIG_DIR = Path("/etc/drbd.d")
@@ -31,7 +31,6 @@ COMMAND_TIMEOUT_SECONDS = 60.0
 POLL_SECONDS = 0.5
 _MINOR_PATTERN = re.compile(r"\bminor (\d+);")
 _PORT_PATTERN = re.compile(r"^\s*address\s.*:(\d+);", re.MULTILINE)
-_C_LOCALE_ENV = {**os.environ, "LC_ALL": "C"}
 
 
 def run(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> str:
@@ -51,25 +50,8 @@ def run(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> str:
 
 def run_unchecked(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> tuple[int, str]:
     """Run a command and return its exit status and output. Its input is empty, so every prompt is declined."""
-    try:
-        result = subprocess.run(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=timeout,
-            text=True, errors="replace", check=False, cwd="/", env=_C_LOCALE_ENV,
-        )  # fmt: skip
-    except FileNotFoundError:
-        raise Refused(
-            msg("volume_step.command_missing", "{command} is not installed on this node", command=command[0])
-        ) from None
-    except subprocess.TimeoutExpired:
-        raise Refused(
-            msg(
-                "volume_step.command_timeout",
-                "{command} timed out after {seconds:g} s",
-                command=command[0],
-                seconds=timeout,
-            )
-        ) from None
-    return result.returncode, result.stdout
+    result = commands.run(command, timeout=timeout, check=False, merge_stderr=True, cwd="/")
+    return result.status, result.stdout
 
 
 def last_informative_line(output: str) -> str:

@@ -14,11 +14,10 @@ from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import UP_TO_DATE, Volume
 from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, render_resource_file, render_unit, unit_name
 from hasys.model.errors import Refused
-from hasys.node import systemd
 from hasys.node.volumes import host_drbd_inspection as volumes_host
+from hasys.util import systemd
 from hasys.util.files import PUBLIC_MODE, replace_file
 
-SYSTEMD_UNIT_DIR = Path("/etc/systemd/system")
 CONNECT_TIMEOUT_SECONDS = 40.0
 """How long the two nodes may take to connect."""
 DEMOTE_TIMEOUT_SECONDS = 20.0
@@ -95,9 +94,9 @@ def install_unit(plan: VolumePlan, replica: ReplicaPlan) -> None:
     """Install and start the systemd unit that brings the volume up at boot, if systemd is running."""
     if not systemd.is_running():
         return
-    replace_file(SYSTEMD_UNIT_DIR / unit_name(plan.name), render_unit(plan, replica).encode(), PUBLIC_MODE)
-    volumes_host.run("systemctl", "daemon-reload")
-    volumes_host.run("systemctl", "enable", "--now", unit_name(plan.name))
+    replace_file(systemd.UNIT_DIR / unit_name(plan.name), render_unit(plan, replica).encode(), PUBLIC_MODE)
+    systemd.control("daemon-reload")
+    systemd.control("enable", "--now", unit_name(plan.name))
 
 
 def initialize_first_replica(plan: VolumePlan) -> None:

@@ -9,9 +9,9 @@ from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, format_size, unit_name
 from hasys.model.errors import Refused
-from hasys.node import systemd
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import provisioning
+from hasys.util import systemd
 from hasys.util.files import sync_directory
 
 
@@ -94,9 +94,9 @@ def remove_replica(plan: VolumePlan, node: str, *, erase: bool) -> str:
     replica, file = plan.replica_on(node), volumes_host.DRBD_CONFIG_DIR / f"{plan.name}.res"
     volumes_host.run("drbdadm", "down", plan.name)
     if systemd.is_running():
-        volumes_host.run_unchecked("systemctl", "disable", "--now", unit_name(plan.name))
-        (provisioning.SYSTEMD_UNIT_DIR / unit_name(plan.name)).unlink(missing_ok=True)
-        volumes_host.run("systemctl", "daemon-reload")
+        systemd.control("disable", "--now", unit_name(plan.name), check=False)
+        (systemd.UNIT_DIR / unit_name(plan.name)).unlink(missing_ok=True)
+        systemd.control("daemon-reload")
     if replica.image:
         volumes_host.run_unchecked("losetup", "--detach", replica.disk)
     backing_path = replica.image or replica.disk

@@ -7,10 +7,9 @@ import ctypes
 import logging
 import os
 import signal
-import subprocess
 import sys
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from ctypes.wintypes import BOOL, UINT
 from typing import Any, NoReturn
 
@@ -67,8 +66,3 @@ def on_stop_signal(callback: Callable[[], None]) -> None:
 def reserve_resources() -> None:
     """Request timers of 1 ms. By default, every timeout is rounded up to a multiple of 15.6 ms."""
     _set_timer_period(1)
-
-
-async def run_child(command: Sequence[str]) -> None:
-    """The selector event loop of Windows cannot start processes, so a thread does."""
-    await asyncio.to_thread(subprocess.run, command, stdin=subprocess.DEVNULL, check=False)

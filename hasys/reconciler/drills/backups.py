@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from datetime import datetime
 from pathlib import Path
-from subprocess import SubprocessError
 from typing import TYPE_CHECKING
 
 import anyio
@@ -42,7 +41,7 @@ async def restore_backup(
         restored = await stack.enter_async_context(replica.drill_restorer.restore(record))
     except NoSpace:
         raise
-    except (HasysError, OSError, SubprocessError) as e:
+    except (HasysError, OSError) as e:
         set_reported_prose(step, message=str(e))
         return None
     result = restored.result

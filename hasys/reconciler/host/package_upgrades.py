@@ -7,7 +7,6 @@ quorum. The agent calls it only to clean up after a dpkg that was killed. Every 
 from __future__ import annotations
 
 import fcntl
-import subprocess
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -20,11 +19,11 @@ from hasys.directories.storage.scratch_layers import Layer, ScratchLayers
 from hasys.model.coded_messages import msg
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.systemd_unit import start_blocker
+from hasys.util import commands, systemd
 from hasys.util.package_holds import PackageHolds
 from hasys.util.quarantine import NoSpace, Origin, Quarantine
 from hasys.v1 import api_pb2
 
-SYSTEMD_RUNTIME_DIR = Path("/run/systemd/system")
 RELOAD_TIMEOUT_SECONDS = 20.0
 
 
@@ -59,24 +58,24 @@ class PackageUpgrade:
             if self._holds.age() is not None:
                 return
             layers = self._layers.detach()
-            needs_reload = start_blocker.remove_all(SYSTEMD_RUNTIME_DIR, self._config.instance)
+            needs_reload = start_blocker.remove_all(systemd.RUNTIME_DIR, self._config.instance)
             for layer in layers:
                 self._quarantine_changes(layer)
             if needs_reload:
-                _reload_systemd()
+                systemd.control("daemon-reload", timeout=RELOAD_TIMEOUT_SECONDS)
 
     def _block_standby_units(self) -> None:
         """Block the units that this node could run for a group but has not started."""
-        if not SYSTEMD_RUNTIME_DIR.is_dir():
+        if not systemd.is_running():
             return
         records, needs_reload = RuntimeRecords(self._config.run_dir / "resources"), False
         for unit, resources in self._units().items():
             if not any(records.read(*resource) for resource in resources):
-                needs_reload |= start_blocker.block(SYSTEMD_RUNTIME_DIR, unit, self._config.instance)
+                needs_reload |= start_blocker.block(systemd.RUNTIME_DIR, unit, self._config.instance)
                 if any(records.read(*resource) for resource in resources):  # A failover came in between.
-                    start_blocker.allow(SYSTEMD_RUNTIME_DIR, unit)
+                    start_blocker.allow(systemd.RUNTIME_DIR, unit)
         if needs_reload:
-            _reload_systemd()
+            systemd.control("daemon-reload", timeout=RELOAD_TIMEOUT_SECONDS)
 
     def _units(self) -> dict[str, list[tuple[str, str]]]:
         """Return the units of this node's groups, each with the group and name of its resources."""
@@ -105,9 +104,10 @@ class PackageUpgrade:
                 entry = quarantine.begin(origin, self._config.data_dir / "package-changes", _total_size(changed))
                 for name, file in changed.items():
                     (entry.location / name).parent.mkdir(parents=True, exist_ok=True)
-                    subprocess.run(["cp", "--archive", "-T", "--", file, entry.location / name], check=True)
+                    copy = ("cp", "--archive", "-T", "--", file, entry.location / name)
+                    commands.run(copy, timeout=commands.UNTIL_STALLED)
                 location = quarantine.mark_entry_complete(entry).location
-            except (NoSpace, OSError, subprocess.CalledProcessError) as error:
+            except (NoSpace, OSError) as error:
                 self._on_message(f"{directory.path}: {error}")
                 return  # The layer stays in memory, and the end of the next upgrade tries again.
             self._on_message(
@@ -132,10 +132,3 @@ class PackageUpgrade:
 
 def _total_size(files: dict[str, Path]) -> int:
     return sum(file.lstat().st_size for file in files.values())
-
-
-def _reload_systemd() -> None:
-    try:
-        subprocess.run(["systemctl", "daemon-reload"], timeout=RELOAD_TIMEOUT_SECONDS, check=True)
-    except subprocess.SubprocessError as error:
-        raise OSError(str(error)) from None

@@ -18,6 +18,7 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.linux import selinux
+from hasys.model.output_decoding import decode_output
 
 RETAINED_BYTES = 64 * 1024
 """The amount of output that is kept when a file is truncated."""
@@ -169,7 +170,7 @@ def tail(path: Path, offset: int = 0) -> str:
             data = f.read(TAIL_BYTES)
     except OSError:
         return ""
-    text = data.decode("utf-8", "ignore").replace("\0", "")
+    text = decode_output(data).replace("\ufffd", "").replace("\0", "")
     return text.encode()[-TAIL_BYTES:].decode("utf-8", "ignore")
 
 

@@ -20,8 +20,8 @@ from anyio import to_thread
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.log_format import escape_to_one_line
-from hasys.resources.system_commands import CommandRunner
-from hasys.util.files import check_private, memory_file
+from hasys.util import async_commands, commands
+from hasys.util.files import check_private
 from hasys.util.install_hints import install_command
 
 TIMEOUT_SECONDS = 5.0
@@ -324,10 +324,10 @@ def _explain_failure(output: str) -> str:
 async def _run(argv: Sequence[str], environment: Mapping[str, str], input_text: str) -> tuple[int, str]:
     """Run a BIND tool. Raise :class:`DnsError` if it cannot be started or times out."""
     try:
-        with memory_file(input_text.encode()) as stdin:
-            code, output = await CommandRunner().run(
-                argv, 2 * TIMEOUT_SECONDS, stdin=stdin, environment={"LC_ALL": "C", **environment}
-            )
+        result = await async_commands.run(
+            argv, timeout=2 * TIMEOUT_SECONDS, check=False, stdin=input_text.encode(), merge_stderr=True,
+            environment={**commands.untranslated_environment(), **environment},
+        )  # fmt: skip
     except FileNotFoundError:
         raise DnsError(
             msg(
@@ -337,9 +337,7 @@ async def _run(argv: Sequence[str], environment: Mapping[str, str], input_text: 
                 program=argv[0],
             )
         ) from None
-    except OSError as e:
-        raise DnsError(f"{argv[0]}: {e.strerror}") from None
-    if code is None:
+    except commands.CommandTimeout:
         raise DnsError(
             msg(
                 "dns_name.tool_timeout",
@@ -347,5 +345,7 @@ async def _run(argv: Sequence[str], environment: Mapping[str, str], input_text: 
                 program=argv[0],
                 seconds=2 * TIMEOUT_SECONDS,
             )
-        )
-    return code, output
+        ) from None
+    except OSError as e:
+        raise DnsError(f"{argv[0]}: {e.strerror}") from None
+    return result.status, result.stdout

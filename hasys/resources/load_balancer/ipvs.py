@@ -21,8 +21,8 @@ from anyio import to_thread
 
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.system_commands import CommandHung, CommandRunner
 from hasys.util import late_libraries
+from hasys.util.async_commands import CommandRunner
 
 FLAG_PERSISTENT, FLAG_FALLBACK, FLAG_HASH_PORT = 0x1, 0x8, 0x10
 """Flags of a virtual service.
@@ -188,7 +188,7 @@ class KernelIpvs(Ipvs):
     async def _modprobe(self, *args: str) -> bool:
         try:
             return (await self._runner.run(("modprobe", "--quiet", *args), MODPROBE_TIMEOUT_SECONDS))[0] == 0
-        except (OSError, CommandHung):
+        except OSError:
             return False
 
     async def get_service(self, frontend: Frontend) -> VirtualService | None:

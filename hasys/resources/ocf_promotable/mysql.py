@@ -7,17 +7,15 @@ and report success even if the SQL thread is stopped or parallel workers have ye
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-
-import anyio
 
 from hasys.api.schema.kinds.ocf_resource import is_standard_agent
 from hasys.model.coded_messages import msg, program_output
 from hasys.ocf.environment import SYSTEM_PATH
 from hasys.resources.driver import TemporaryError
+from hasys.util import async_commands, commands
 
 QUERY_TIMEOUT_SECONDS = 10.0
 _APPLIED = "@@gtid_current_pos AS Current_Pos, @@gtid_slave_pos AS Slave_Pos"
@@ -209,20 +207,19 @@ class Client:
         argv = [program, "--no-defaults", f"--host={host}", f"--user={user}", *options, "-e", statements]
         environment = {"PATH": SYSTEM_PATH, "MYSQL_PWD": self.parameters.get("replication_passwd", "")}
         try:
-            with anyio.fail_after(QUERY_TIMEOUT_SECONDS):
-                result = await anyio.run_process(argv, stdin=subprocess.DEVNULL, env=environment, check=False)
-        except TimeoutError:
+            result = await async_commands.run(argv, timeout=QUERY_TIMEOUT_SECONDS, check=False, environment=environment)
+        except commands.CommandTimeout:
             cause: str = msg(
                 "application.script_timeout", "timed out after {seconds:g} s", seconds=QUERY_TIMEOUT_SECONDS
             )
         except OSError as error:
             cause = f"{program}: {error.strerror}"
         else:
-            output = re.sub(r"Variable_name: (\w+)\n *Value:", r"\1:", result.stdout.decode(errors="replace"))
+            output = re.sub(r"Variable_name: (\w+)\n *Value:", r"\1:", result.stdout)
             columns = dict(re.findall(r"^ *(\w+): (.*)$", output, re.MULTILINE))
-            if result.returncode == 0:
+            if result.status == 0:
                 return ReplicaStatus(columns)
-            cause = program_output(result.stderr.decode(errors="replace").strip().rpartition("\n")[2][:200])
+            cause = program_output(result.stderr.strip().rpartition("\n")[2][:200])
         raise TemporaryError(
             msg(
                 "promotable.query_failed",

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import pwd
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -23,6 +20,8 @@ from hasys.model.pgbouncer_settings import (
 from hasys.resources.application.process import DEFAULT_PATH
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
+from hasys.resources.postgresql.local_instance_discovery import setpriv_prefix
+from hasys.util import commands
 
 PROGRAM_TIMEOUT_SECONDS = 30.0
 """The timeout for a helper program."""
@@ -39,7 +38,7 @@ def find_program() -> str:
 
 @dataclass(frozen=True, slots=True)
 class ConfigFiles:
-    """The files of one PgBouncer. The methods block, and raise ``OSError`` or ``SubprocessError`` on failure."""
+    """The files of one PgBouncer. The methods block, and raise ``OSError`` on failure."""
 
     directory: Path
     port: int
@@ -59,7 +58,7 @@ class ConfigFiles:
         self.directory.mkdir(mode=0o700)
         shutil.chown(self.directory, user)
         command = [sys.executable, "-m", "hasys.resources.postgresql.certificate"]
-        pem = subprocess.run(command, capture_output=True, text=True, timeout=PROGRAM_TIMEOUT_SECONDS, check=True)
+        pem = commands.run(command, timeout=PROGRAM_TIMEOUT_SECONDS)
         self._write("tls.pem", pem.stdout)
         required = {
             "listen_addr": ",".join(addresses),
@@ -107,19 +106,9 @@ class ConfigFiles:
         self._write("settings.ini", render_settings({**defaults, **settings}))
 
     def _run(self, *argv: str) -> str:
-        account = pwd.getpwuid(self.directory.stat().st_uid)
-        return subprocess.run(
-            argv,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            errors="replace",
-            timeout=PROGRAM_TIMEOUT_SECONDS,
-            user=account.pw_uid,
-            group=account.pw_gid,
-            extra_groups=os.getgrouplist(account.pw_name, account.pw_gid),
-            env={},
-            cwd="/",
+        command = [*setpriv_prefix(self.directory.owner()), *argv]
+        return commands.run(
+            command, timeout=PROGRAM_TIMEOUT_SECONDS, check=False, merge_stderr=True, environment={}, cwd="/"
         ).stdout
 
     def _write(self, name: str, text: str) -> bool:

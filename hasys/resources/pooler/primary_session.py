@@ -7,7 +7,6 @@ The session runs in ``psql``, because the client library of the agent does not s
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -18,11 +17,13 @@ from anyio.abc import Process
 from anyio.streams.buffered import BufferedByteReceiveStream
 
 from hasys.model.coded_messages import msg
+from hasys.model.output_decoding import decode_output
 from hasys.resources.pooler.access_rules import Role, Rule
 from hasys.resources.pooler.interfaces import PooledDatabase, Server
 from hasys.resources.postgresql.client_hold import FORWARDING_PREFIX, HOLD_REQUEST_NAME, HOLDING_NAME
 from hasys.resources.postgresql.remote_primary_queries import UpstreamUnavailable, libpq_environment
 from hasys.resources.postgresql.settings import DATABASE, ROLE
+from hasys.util import async_commands
 
 QUERY_TIMEOUT_SECONDS = 10.0
 """The timeout for a query. The first one includes the connection attempts to each address."""
@@ -109,7 +110,7 @@ class PrimarySession:
                 await self._psql.stdin.send(f"{sql};\n".encode())
                 reply = await self._replies.receive_until(b"\n", MAX_REPLY_BYTES)
                 return json.loads(reply.decode("utf-8", "surrogateescape"))
-            errors = b"".join([chunk async for chunk in self._psql.stderr]).decode("utf-8", "replace")
+            errors = decode_output(b"".join([chunk async for chunk in self._psql.stderr]))
             raise UpstreamUnavailable(
                 msg(
                     "postgresql.upstream_query_failed",
@@ -153,11 +154,8 @@ async def is_server_up(database: PooledDatabase, addresses: Sequence[str]) -> bo
     for address in addresses:
         argv = [*database.cluster.command("pg_isready"), "-q", "-h", address, "-p", str(database.cluster.port)]
         with suppress(OSError):
-            result = await anyio.run_process(
-                [*argv, "-U", ROLE, "-t", "1"], check=False, stdin=subprocess.DEVNULL, cwd="/"
-            )
-            if result.returncode == 0:
-                return True
+            await async_commands.run([*argv, "-U", ROLE, "-t", "1"], timeout=QUERY_TIMEOUT_SECONDS, cwd="/")
+            return True
     return False
 
 

@@ -6,7 +6,6 @@ import socket
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from subprocess import SubprocessError
 
 import anyio
 from anyio import to_thread
@@ -71,7 +70,7 @@ class PoolerService(Service):
             await to_thread.run_sync(self._files.create, database.cluster.user, addresses)
             await to_thread.run_sync(self._files.write_settings, self._spec.settings)
             await self._create_controller(State.STARTING).write_initial_files()
-        except (OSError, SubprocessError) as e:
+        except OSError as e:
             raise StartFailed(concat(self._files.directory, ": ", e)) from None
         self._has_current_settings = True
         self._process.set_user(database.cluster.user)
@@ -100,7 +99,7 @@ class PoolerService(Service):
         if not self._has_current_settings:  # The spec has changed, or an earlier agent started the process.
             try:
                 await to_thread.run_sync(self._files.write_settings, self._spec.settings)
-            except (PermanentError, OSError, SubprocessError) as e:
+            except (PermanentError, OSError) as e:
                 self._settings_error = msg(
                     "pooler.settings_kept",
                     "{error}; until you correct this, PgBouncer keeps its old settings and cannot restart",

@@ -9,7 +9,6 @@ import json
 import os
 import re
 import stat
-import subprocess
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
@@ -21,6 +20,7 @@ from hasys.model.database_replica_record import DatabaseHistory
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import copy_file, read_file, write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.util import commands
 from hasys.util.files import sync_directory
 
 PLACEHOLDER_REASON = "not used here"
@@ -73,13 +73,8 @@ class ControlData:
 
 def read_control_fields(cluster: PostgresCluster) -> dict[str, str]:
     """Return all fields of ``pg_controldata``. The result is empty if the data is missing or unreadable."""
-    result = subprocess.run(
-        [*cluster.command("pg_controldata"), "-D", cluster.data],
-        capture_output=True,
-        text=True,
-        timeout=30,
-        env={"LC_ALL": "C", "PATH": "/usr/bin:/bin"},
-    )
+    argv = [*cluster.command("pg_controldata"), "-D", str(cluster.data)]
+    result = commands.run(argv, timeout=30, check=False, environment=commands.MINIMAL_ENVIRONMENT)
     return {key: value.strip() for key, _, value in (line.partition(":") for line in result.stdout.splitlines())}
 
 

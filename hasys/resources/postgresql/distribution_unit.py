@@ -6,29 +6,25 @@ This concerns the units of Red Hat's and PGDG's packages, and those that adminis
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
-import subprocess
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux.procfs import read_value
-from hasys.model.coded_messages import concat
+from hasys.model.unit_status import UnitStatus, parse_units
 from hasys.resources.driver import TemporaryError
-from hasys.util.files import PUBLIC_MODE, replace_file
+from hasys.util import systemd
 
-ADMIN_UNIT_DIR, RUNTIME_UNIT_DIR = Path("/etc/systemd/system"), Path("/run/systemd/system")
-"""The second directory exists only on a machine that was booted with systemd."""
 PACKAGE_UNIT_DIRS = (
     Path("/usr/local/lib/systemd/system"),
     Path("/usr/lib/systemd/system"),
     Path("/lib/systemd/system"),
 )
+_PROPERTIES = ("Id", "ExecStart", "Environment", "EnvironmentFiles")
 DROP_IN_NAME = "zzz-hasys-postgresql.conf"
-SYSTEMCTL_TIMEOUT_SECONDS = 60.0
 _SERVER_PROGRAMS = ("postgres", "postmaster", "pg_ctl")
 _MENTIONS_SERVER = re.compile(r"/(postgres|postmaster|pg_ctl)\b|PGDATA")
 _EXEC_START = re.compile(r"\{ path=(\S+) ; argv\[\]=(.*?) ; ")
@@ -36,12 +32,9 @@ _VARIABLE = re.compile(r"\$\{?(\w+)\}?")
 _DIRECTORY_OPTION = re.compile(r" (?:-D ?|--pgdata[= ])(/\S+)")
 _PORT_OPTION = re.compile(r" -p ?(\d+)")
 _SETTING_OPTION = re.compile(r" (-c ?\w+(?==)|--(?!pgdata|timeout|log=|mode|options)[\w-]+(?==)|-[BhikN]\b)")
-_DROP_IN = """\
-# Written by hasys, which removes this file when it no longer manages the database.
-{marker}
-[Unit]
-Description=PostgreSQL (hasys starts it; use 'hasys start', 'hasys stop' and 'hasys postgresql restart')
-ConditionPathExists=!{path}
+_COMMENT = "# Written by hasys, which removes this file when it no longer manages the database.\n"
+_DESCRIPTION = "PostgreSQL (hasys starts it; use 'hasys start', 'hasys stop' and 'hasys postgresql restart')"
+_SETTINGS = """\
 RefuseManualStart=yes
 
 # When hasys stops the server that this unit has started, the unit must neither restart it nor touch the next server.
@@ -69,9 +62,9 @@ class ServerUnit:
 
 def list_server_units() -> list[ServerUnit]:
     """Return the units of this machine that start a PostgreSQL server. Raise ``TemporaryError`` if systemd fails."""
-    names = sorted(set(_candidate_names())) if RUNTIME_UNIT_DIR.is_dir() else []
-    output = _systemctl("show", "--property=Id,ExecStart,Environment,EnvironmentFiles", "--", *names) if names else ""
-    units = filter(None, map(parse_unit, output.split("\n\n")))
+    names = sorted(set(_candidate_names())) if systemd.is_running() else []
+    output = _systemctl(*systemd.show_arguments(names, _PROPERTIES)) if names else ""
+    units = filter(None, map(parse_unit, parse_units(output)))
     return list({unit.name: unit for unit in units}.values())  # An alias is listed under the name of its unit.
 
 
@@ -80,16 +73,15 @@ def find_units(directory: Path) -> tuple[ServerUnit, ...]:
     return tuple(unit for unit in list_server_units() if unit.directory.resolve() == directory.resolve())
 
 
-def parse_unit(properties: str) -> ServerUnit | None:
-    """Parse the output of ``systemctl show`` for one unit. Return None unless the unit starts a PostgreSQL server.
+def parse_unit(status: UnitStatus) -> ServerUnit | None:
+    """Return the PostgreSQL server that a unit starts, or None.
 
     A unit that only has ``PGDATA`` in its environment, such as a backup job, does not count.
     """
-    pairs = [(name, value) for name, _, value in (line.partition("=") for line in properties.splitlines())]
-    start = _EXEC_START.match(next((value for name, value in pairs if name == "ExecStart"), ""))
+    start = _EXEC_START.match(status["ExecStart"])
     if start is None or (program := Path(start[1])).name not in _SERVER_PROGRAMS:
         return None
-    environment = read_environment(pairs)
+    environment = read_environment(status)
     command = _VARIABLE.sub(lambda variable: environment.get(variable[1], ""), start[2])
     if program.name == "pg_ctl" and "start" not in command.split():
         return None
@@ -98,9 +90,7 @@ def parse_unit(properties: str) -> ServerUnit | None:
     if not directory.startswith("/"):
         return None
     options = tuple(_SETTING_OPTION.findall(command))
-    return ServerUnit(
-        dict(pairs)["Id"], Path(directory), program.parent, int(port) if port.isdigit() else None, options
-    )
+    return ServerUnit(status["Id"], Path(directory), program.parent, int(port) if port.isdigit() else None, options)
 
 
 def disable(directory: Path, units: Iterable[ServerUnit]) -> None:
@@ -108,13 +98,10 @@ def disable(directory: Path, units: Iterable[ServerUnit]) -> None:
 
     Whether a unit is enabled does not change. Raise ``OSError`` or ``TemporaryError`` on failure.
     """
-    paths = (ADMIN_UNIT_DIR / f"{unit.name}.d" / DROP_IN_NAME for unit in units)
-    contents = {path: _DROP_IN.format(marker=_marker(directory), path=path) for path in paths}
-    missing = {path: text for path, text in contents.items() if read_value(path).strip() != text.strip()}
-    for path, text in missing.items():
-        path.parent.mkdir(mode=0o755, exist_ok=True)
-        replace_file(path, text.encode(), PUBLIC_MODE)
-    if missing:
+    paths = (systemd.UNIT_DIR / f"{unit.name}.d" / DROP_IN_NAME for unit in units)
+    comment = f"{_COMMENT}{_marker(directory)}\n"
+    changes = [systemd.block_start(path, comment, description=_DESCRIPTION, settings=_SETTINGS) for path in paths]
+    if any(changes):
         _systemctl("daemon-reload")
 
 
@@ -122,16 +109,14 @@ def restore(directory: Path) -> None:
     """Undo :func:`disable`. Raise ``OSError`` or ``TemporaryError`` on failure."""
     paths = list_drop_ins(directory)
     for path in paths:
-        path.unlink()
-        with suppress(OSError):  # The administrator has drop-ins there too.
-            path.parent.rmdir()
-    if paths and RUNTIME_UNIT_DIR.is_dir():
+        systemd.remove_drop_in(path)
+    if paths and systemd.is_running():
         _systemctl("daemon-reload")
 
 
 def list_drop_ins(directory: Path) -> list[Path]:
     """Return the files that :func:`disable` has written for the server in ``directory``."""
-    paths = sorted(ADMIN_UNIT_DIR.glob(f"*.service.d/{DROP_IN_NAME}"))
+    paths = sorted(systemd.UNIT_DIR.glob(f"*.service.d/{DROP_IN_NAME}"))
     return [path for path in paths if _marker(directory) in read_value(path).splitlines()]
 
 
@@ -141,7 +126,7 @@ def _marker(directory: Path) -> str:
 
 def _candidate_names() -> Iterator[str]:
     """Yield the services whose files mention a server. Asking systemd about every service would take seconds."""
-    for directory in (ADMIN_UNIT_DIR, RUNTIME_UNIT_DIR, *PACKAGE_UNIT_DIRS):
+    for directory in (systemd.UNIT_DIR, systemd.RUNTIME_DIR, *PACKAGE_UNIT_DIRS):
         for pattern in ("*.service", "*.wants/*@*.service", "*.service.d/*.conf"):
             for path in directory.glob(pattern):
                 name = path.name if path.suffix == ".service" else path.parent.stem
@@ -149,16 +134,14 @@ def _candidate_names() -> Iterator[str]:
                     yield name
 
 
-def read_environment(properties: Iterable[tuple[str, str]]) -> Mapping[str, str]:
+def read_environment(status: UnitStatus) -> Mapping[str, str]:
     """Return the variables of a unit. As in systemd, those from files take precedence."""
     assignments: list[str] = []
-    for name, value in sorted(properties, key=lambda pair: pair[0] == "EnvironmentFiles"):
-        lines = [value] if name == "Environment" else []
-        if name == "EnvironmentFiles" and value:
-            lines = _read_text(Path(value.rpartition(" (")[0])).splitlines()
-        for line in lines:
+    files = [Path(value.rpartition(" (")[0]) for value in status["EnvironmentFiles"].splitlines()]
+    for text, is_file in ((status["Environment"], False), *((_read_text(file), True) for file in files)):
+        for line in text.splitlines():
             with suppress(ValueError):  # A value that continues on the next line is no path or port.
-                assignments += shlex.split(line, comments=name == "EnvironmentFiles")
+                assignments += shlex.split(line, comments=is_file)
     return {name: value for name, _, value in (assignment.partition("=") for assignment in assignments)}
 
 
@@ -171,17 +154,7 @@ def _read_text(path: Path) -> str:
 
 def _systemctl(*arguments: str) -> str:
     try:
-        result = subprocess.run(
-            ["systemctl", "--no-ask-password", *arguments],
-            capture_output=True,
-            text=True,
-            errors="replace",
-            env={**os.environ, "LC_ALL": "C"},
-            timeout=SYSTEMCTL_TIMEOUT_SECONDS,
-            check=False,
-        )
-    except (OSError, subprocess.TimeoutExpired) as e:
-        raise TemporaryError(concat("systemctl ", arguments[0], ": ", e)) from None
-    if result.returncode and not result.stdout:  # One unit with an invalid name must not hide the others.
-        raise TemporaryError(concat("systemctl ", arguments[0], ": ", result.stderr.strip()))
-    return result.stdout
+        result = systemd.control(*arguments, check=False)
+        return result.exact_stdout or result.check().stdout  # One unit with an invalid name must not hide the others.
+    except OSError as error:
+        raise TemporaryError(str(error)) from None

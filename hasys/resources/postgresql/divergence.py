@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
-import tempfile
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
@@ -18,6 +16,7 @@ from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.control_data import ControlData, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState
+from hasys.util import commands
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
 _RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")
@@ -197,21 +196,15 @@ def _count_commits_in_span(
     ]
     argv += ["-e", control_data.format_lsn(span.end)] if span.end is not None else []
     argv += [present[0].name, present[-1].name]  # Otherwise it may read the segment size of a preallocated file.
-    with tempfile.TemporaryFile("w+", errors="replace") as errors:
-        try:
-            dump = subprocess.Popen(
-                argv, stdout=subprocess.PIPE, stderr=errors, text=True, errors="replace", env={"LC_ALL": "C"}
-            )
-        except OSError:  # Red Hat ships pg_waldump in postgresql-contrib.
-            return None
-        with dump:
-            assert dump.stdout is not None
-            count = count_waldump_commits(dump.stdout)
-        errors.seek(0)
-        end = _END_OF_WAL.search(errors.read())
+    try:
+        with commands.Process(argv, timeout=commands.UNTIL_STALLED, environment={"LC_ALL": "C"}) as process:
+            count, dump = count_waldump_commits(process.lines()), process.wait()
+    except commands.CommandError:  # Red Hat ships pg_waldump in postgresql-contrib.
+        return None
+    end = _END_OF_WAL.search(dump.stderr)
     if span.end is not None:
-        return count if dump.returncode == 0 else None
-    if dump.returncode == 0:
+        return count if dump.status == 0 else None
+    if dump.status == 0:
         last_read = present[-1].end
     elif end is not None:
         last_read = control_data.parse_lsn(end[1]) if end[1] else span.start - 1

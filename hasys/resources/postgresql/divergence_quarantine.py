@@ -17,11 +17,7 @@ from hasys.resources.postgresql import config_preservation, control_data, diverg
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.data_directories import SERVER_DIRECTORIES
 from hasys.resources.postgresql.divergence import PreservationScope, WalSpan
-from hasys.resources.postgresql.local_instance_discovery import (
-    PostgresCluster,
-    read_setting_query_result,
-    start_setting_query,
-)
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, query_setting
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replication_decisions import was_promoted_outside_hasys
@@ -185,8 +181,7 @@ def _assess_wal_divergence(
         and not marker.may_have_local_commits
         and divergence.was_synchronous_failover(spans, record, upstream)
         and not upstream.has_asynchronous_commits
-        and read_setting_query_result(cluster.config.parent, start_setting_query(cluster, "synchronous_commit"))
-        not in ("off", "local")
+        and query_setting(cluster, "synchronous_commit") not in ("off", "local")
     )
     if synchronous and not rewrites:  # An asynchronous standby. The former primary keeps these records.
         return DivergenceVerdict(PreservationScope.NOTHING)

@@ -17,11 +17,7 @@ from hasys.resources.postgresql import control_data, divergence
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.backup.archive_repair import segment_start
 from hasys.resources.postgresql.interfaces import ReplicaState
-from hasys.resources.postgresql.local_instance_discovery import (
-    PostgresCluster,
-    read_setting_query_result,
-    start_setting_query,
-)
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, query_setting
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replica_context import ReplicaContext
 
@@ -151,7 +147,7 @@ def _archive_command(cluster: PostgresCluster) -> str | None:
 
 
 def _get_setting(cluster: PostgresCluster, name: str) -> str:
-    return read_setting_query_result(cluster.config.parent, start_setting_query(cluster, name))
+    return query_setting(cluster, name)
 
 
 def _mark_done(cluster: PostgresCluster, names: Sequence[str]) -> None:

@@ -17,7 +17,8 @@ from hasys.linux.disks.device import SYS
 from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.resources.system_commands import CommandHung, CommandRunner
+from hasys.util.async_commands import CommandRunner
+from hasys.util.commands import NO_TIMEOUT, CommandHung
 
 PROBE_SECONDS = 5.0
 """The interval between probes of a responsive disk."""
@@ -74,7 +75,7 @@ class WriteProbe:
         """Write to ``directory`` and return once the disk has responded."""
         while True:
             try:
-                await self._runner.run(("sh", "-c", _PROBE_SCRIPT, "hasys-write", directory), key=directory)
+                await self._runner.run(("sh", "-c", _PROBE_SCRIPT, "hasys-write", directory), NO_TIMEOUT, key=directory)
                 return
             except CommandHung:  # A probe from before this watch still hangs.
                 await anyio.sleep(PROBE_SECONDS / 5)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 from datetime import UTC, datetime
 
 from anyio import to_thread
@@ -10,6 +9,7 @@ from anyio import to_thread
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
+from hasys.util import commands
 
 _LAST_REPLAYED_QUERY = """
 select floor(extract(epoch from greatest(pg_last_xact_replay_timestamp(), checkpoint_time)))::bigint
@@ -44,7 +44,7 @@ def _last_restartpoint(cluster: PostgresCluster) -> int:
     # pg_controldata prints local time without a zone.
     environment = {"LC_ALL": "C", "TZ": "UTC", "PATH": "/usr/bin:/bin"}
     argv = [*cluster.command("pg_controldata"), "-D", str(cluster.data)]
-    output = subprocess.run(argv, capture_output=True, text=True, timeout=30, env=environment, check=False).stdout
+    output = commands.run(argv, timeout=30, check=False, environment=environment).stdout
     for line in output.splitlines():
         name, _, value = line.partition(":")
         if name == "Time of latest checkpoint":

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import pwd
 import re
-import subprocess
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,7 @@ from hasys.resources.postgresql import config_preservation, distribution_unit
 from hasys.resources.postgresql.distribution_unit import ServerUnit
 from hasys.resources.postgresql.program_directories import command_as_owner, find_bin_dir, program_version
 from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.util import commands
 
 MIN_VERSION = 13
 """The first version whose standbys can switch to another primary without a restart."""
@@ -169,8 +170,7 @@ def _read_settings(bin_dir: Path, config_dir: Path, user: str) -> dict[str, Any]
 
     Raise ``PermanentError`` or ``TemporaryError``.
     """
-    queries = {setting: _spawn_query(bin_dir, config_dir, user, setting) for setting in _QUERIED_SETTINGS}
-    values = {setting: read_setting_query_result(config_dir, query) for setting, query in queries.items()}
+    values = _query_settings(bin_dir, config_dir, user, _QUERIED_SETTINGS)
     if problem := check_socket_directories(values["unix_socket_directories"], values["data_directory"]):
         raise PermanentError(problem)
     return {
@@ -216,12 +216,17 @@ def _version_of(config_dir: Path, units: Sequence[ServerUnit]) -> int:
     )
 
 
-def start_setting_query(cluster: PostgresCluster, name: str) -> subprocess.Popen[str]:
-    """Start a query for the configured value of a setting. Several queries may run at a time.
+def query_setting(cluster: PostgresCluster, name: str) -> str:
+    """Return the configured value of one setting. See :func:`query_settings`."""
+    return query_settings(cluster, [name])[name]
 
-    :func:`read_setting_query_result` returns the result.
+
+def query_settings(cluster: PostgresCluster, names: Iterable[str]) -> dict[str, str]:
+    """Return the configured values of settings, which are queried in parallel.
+
+    Raise ``PermanentError`` with PostgreSQL's error message, or ``TemporaryError`` on a timeout.
     """
-    return _spawn_query(cluster.bin_dir, cluster.config.parent, cluster.user, name)
+    return _query_settings(cluster.bin_dir, cluster.config.parent, cluster.user, names)
 
 
 def setpriv_prefix(name: str) -> list[str]:
@@ -236,45 +241,32 @@ def setpriv_prefix(name: str) -> list[str]:
     return ["setpriv", f"--reuid={account.pw_uid}", f"--regid={account.pw_gid}", "--init-groups", "--"]
 
 
-def _spawn_query(bin_dir: Path, config_dir: Path, user: str, name: str) -> subprocess.Popen[str]:
-    return subprocess.Popen(
-        [*setpriv_prefix(user), bin_dir / "postgres", "-D", config_dir, "-C", name],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        cwd="/",
-        env={"LC_ALL": "C", "PATH": "/usr/bin:/bin"},
+def _query_settings(bin_dir: Path, config_dir: Path, user: str, names: Iterable[str]) -> dict[str, str]:
+    argv = [*setpriv_prefix(user), str(bin_dir / "postgres"), "-D", str(config_dir), "-C"]
+    start = partial(
+        commands.Process, timeout=SETTING_TIMEOUT_SECONDS, environment=commands.MINIMAL_ENVIRONMENT, cwd="/"
     )
-
-
-def read_setting_query_result(config_dir: Path, query: subprocess.Popen[str]) -> str:
-    """Return the result of a setting query.
-
-    Raise ``PermanentError`` with PostgreSQL's error message, or ``TemporaryError`` on a timeout.
-    """
-    with query:
-        try:
-            stdout, stderr = query.communicate(timeout=SETTING_TIMEOUT_SECONDS)
-        except subprocess.TimeoutExpired:
-            query.kill()
-            raise TemporaryError(
-                msg(
-                    "postgresql.settings_timeout",
-                    "reading the configuration in {path} timed out after {seconds:g} s",
-                    path=config_dir,
-                    seconds=SETTING_TIMEOUT_SECONDS,
-                )
-            ) from None
-    if query.returncode:
-        lines = [line for line in stderr.splitlines() if line.strip()] or [
-            msg("postgresql.no_error_output", "no error message")
-        ]
+    try:
+        with ExitStack() as stack:
+            queries = {name: stack.enter_context(start([*argv, name])) for name in names}
+            results = {name: query.wait() for name, query in queries.items()}
+    except commands.CommandTimeout:
+        raise TemporaryError(
+            msg(
+                "postgresql.settings_timeout",
+                "reading the configuration in {path} timed out after {seconds:g} s",
+                path=config_dir,
+                seconds=SETTING_TIMEOUT_SECONDS,
+            )
+        ) from None
+    if failed := next((result for result in results.values() if result.status), None):
+        output = failed.stderr.strip().rpartition("\n")[2] or msg("postgresql.no_error_output", "no error message")
         raise PermanentError(
             msg(
                 "postgresql.settings_unreadable",
                 "cannot read the configuration in {path}: {output}",
                 path=config_dir,
-                output=lines[-1],
+                output=output,
             )
         )
-    return stdout.strip()
+    return {name: result.exact_stdout.strip() for name, result in results.items()}

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterable
+
+from hasys.util import commands
 
 
 def find_missing_locale(names: Iterable[str]) -> str:
@@ -18,7 +19,7 @@ def find_missing_locale(names: Iterable[str]) -> str:
 def _is_installed(name: str) -> bool:
     environment = {"LC_ALL": name, "PATH": "/usr/bin:/bin"}
     try:
-        result = subprocess.run(["locale", "charmap"], capture_output=True, timeout=10, env=environment)
+        result = commands.run(["locale", "charmap"], timeout=10, check=False, environment=environment)
     except FileNotFoundError:  # The distribution has no locale program.
         return True
-    return b"Cannot set" not in result.stderr
+    return "Cannot set" not in result.stderr

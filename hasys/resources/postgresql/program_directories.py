@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from collections.abc import Iterable
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
+from hasys.util import commands
 
 LINK_PATTERN = "/usr/local/lib/hasys/postgresql-{}"
 """The symbolic link by which an administrator names the program directory of a version. It takes precedence."""
@@ -60,17 +60,11 @@ def find_bin_dir(version: int, preferred: Iterable[Path] = ()) -> Path:
 def program_version(directory: Path) -> int | None:
     """Return the major version of the ``postgres`` program in a directory, or None if that program does not run."""
     try:
-        result = subprocess.run(
-            [*command_as_owner(directory / "postgres"), "--version"],
-            capture_output=True,
-            text=True,
-            errors="replace",
-            cwd="/",
-            env={"LC_ALL": "C", "PATH": "/usr/bin:/bin"},
-            timeout=VERSION_TIMEOUT_SECONDS,
-            check=False,
+        argv = [*command_as_owner(directory / "postgres"), "--version"]
+        result = commands.run(
+            argv, timeout=VERSION_TIMEOUT_SECONDS, check=False, environment=commands.MINIMAL_ENVIRONMENT, cwd="/"
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError:
         return None
     matched = _VERSION_OUTPUT.search(result.stdout)
     return int(matched[1]) if matched else None

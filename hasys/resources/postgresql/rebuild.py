@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from subprocess import SubprocessError
 
 import anyio
 
@@ -38,7 +37,7 @@ async def rebuild_replica(context: ReplicaContext, store: ReplicaRecordStore, pe
     """
     try:
         await _rebuild(context, store, peer)
-    except (OSError, SubprocessError) as e:
+    except OSError as e:
         raise TemporaryError(concat(context.cluster.data, ": ", e)) from None
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -22,6 +21,7 @@ from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.sql_session import session_options
+from hasys.util import commands
 
 QUERY_TIMEOUT_SECONDS = 5.0
 """The timeout for a query."""
@@ -217,17 +217,10 @@ def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password:
     """Run ``sql`` on the primary and return the last line of the result."""
     environment = {**libpq_environment(password), "PGAPPNAME": application_name, "PATH": "/usr/bin:/bin", "LC_ALL": "C"}
     argv = [*cluster.command("psql"), "-XAtqw", "-d", f"{conninfo(cluster, peer)} dbname=postgres"]
+    argv += ["-c", _DISABLE_TRANSACTION_TIMEOUT, "-c", sql]
     try:
-        result = subprocess.run(
-            [*argv, "-c", _DISABLE_TRANSACTION_TIMEOUT, "-c", sql],
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            timeout=timeout,
-            env=environment,
-            cwd="/",
-        )
-    except subprocess.TimeoutExpired:
+        result = commands.run(argv, timeout=timeout, check=False, environment=environment, cwd="/")
+    except commands.CommandTimeout:
         raise UpstreamUnavailable(
             msg(
                 "postgresql.upstream_timeout",
@@ -236,14 +229,14 @@ def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password:
                 seconds=timeout,
             )
         ) from None
-    if result.returncode:
+    if result.status:
         errors = [line.strip() for line in result.stderr.splitlines() if line.strip()]
         raise UpstreamUnavailable(
             msg(
                 "postgresql.upstream_query_failed",
                 "cannot query the primary {node}: {output}",
                 node=peer.name,
-                output=errors[-1] if errors else result.returncode,
+                output=errors[-1] if errors else result.status,
             )
         )
     return result.stdout.splitlines()[-1]

@@ -6,7 +6,6 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from subprocess import SubprocessError
 
 import anyio
 from anyio import to_thread
@@ -189,14 +188,14 @@ class PostgresReplica:
         """Complete or undo this node's part of a major upgrade. Call this before any role. Raises ``HasysError``."""
         try:
             await old_instance.follow_version_change(self._context, change)
-        except (OSError, SubprocessError) as e:
+        except OSError as e:
             raise TemporaryError(concat(self._context.cluster.data, ": ", e)) from None
 
     async def read_history(self) -> DatabaseHistory:
         """Return what the files say about this replica's past. Raises ``HasysError``."""
         try:
             return await self._context.cluster.threads.run(control_data.read_history, self._context.cluster)
-        except (OSError, SubprocessError) as e:
+        except OSError as e:
             raise TemporaryError(concat(self._context.cluster.data, ": ", e)) from None
 
     async def rebuild(self, store: ReplicaRecordStore, primary: Peer) -> None:
@@ -247,7 +246,7 @@ class PostgresReplica:
             result = ServiceExit(str(e), e.code)
         except QueryFailed as e:
             result = await self._diagnose_and_kill_server(e, may_kill)
-        except (OSError, SubprocessError) as e:
+        except OSError as e:
             context.set_state(ReplicaState.CRASHED, str(e))
             raise TemporaryError(concat(context.cluster.data, ": ", e)) from None
         except HasysError as e:
@@ -326,7 +325,7 @@ class PostgresReplica:
         """
         try:
             return await detach(self._context)
-        except (OSError, SubprocessError) as e:
+        except OSError as e:
             raise TemporaryError(concat(self._context.cluster.data, ": ", e)) from None
 
     async def checkpoint(self) -> None:

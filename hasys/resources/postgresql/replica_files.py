@@ -13,11 +13,7 @@ from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import config_preservation, control_data, data_directories, log_preservation
 from hasys.resources.postgresql.control_data import ReplicaMarker, ReplicaMarkerKind
-from hasys.resources.postgresql.local_instance_discovery import (
-    PostgresCluster,
-    read_setting_query_result,
-    start_setting_query,
-)
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, query_setting
 
 _WAL_FILES = re.compile(r"\.?[0-9A-F]{8}.*|archive_status|summaries|xlogtemp\..*|RECOVERY(XLOG|HISTORY)")
 
@@ -75,7 +71,7 @@ def save_logs(cluster: PostgresCluster) -> None:
     """Move this node's server logs out of the data directory, which is about to be replaced."""
     configured = ""
     with suppress(PermanentError, TemporaryError):  # An empty data directory has neither settings nor logs.
-        configured = read_setting_query_result(cluster.config.parent, start_setting_query(cluster, "log_directory"))
+        configured = query_setting(cluster, "log_directory")
     log_preservation.save(cluster.data, configured)
 
 

@@ -11,7 +11,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from subprocess import SubprocessError
 from types import MappingProxyType
 
 import anyio
@@ -350,7 +349,7 @@ class PostgresServer:
         while True:
             await anyio.sleep(SHUTDOWN_POLL_SECONDS)
             state = ""
-            with suppress(OSError, SubprocessError):
+            with suppress(OSError):
                 state = (await self.cluster.threads.run(read_control_fields, self.cluster)).get(
                     "Database cluster state", ""
                 )

@@ -13,7 +13,6 @@ import hmac
 import os
 import pwd
 import re
-import subprocess
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -38,6 +37,7 @@ from hasys.resources.postgresql.atomic_file_io import (
 )
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME, PostgresCluster
 from hasys.resources.postgresql.slots.awaited_standbys import AwaitedStandbys
+from hasys.util import commands
 
 if TYPE_CHECKING:
     from hasys.resources.postgresql.required_settings import RequiredSetting
@@ -529,13 +529,10 @@ class ManagedConfig:
         directory = self.cluster.config.parent
         certificate, key = directory / "hasys.crt", directory / "hasys.key"
         if not (certificate.exists() and key.exists()):
-            result = subprocess.run(
-                [sys.executable, "-m", "hasys.resources.postgresql.certificate"],
-                capture_output=True,
-                text=True,
-                timeout=30,
+            result = commands.run(
+                [sys.executable, "-m", "hasys.resources.postgresql.certificate"], timeout=30, check=False
             )
-            if result.returncode:
+            if result.status:
                 raise PermanentError(
                     msg(
                         "postgresql.certificate_failed",

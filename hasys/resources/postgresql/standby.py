@@ -6,7 +6,6 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from subprocess import SubprocessError
 from typing import NoReturn
 
 import anyio
@@ -166,7 +165,7 @@ class StandbyRole:
                 # The port may have changed on all nodes.
                 await self._context.cluster.threads.run(self._context.cluster.refresh)
                 await self._stop_if_port_changed()
-            except (OSError, SubprocessError, TemporaryError) as e:  # The disk is full or hangs.
+            except (OSError, TemporaryError) as e:  # The disk is full or hangs.
                 self._context.set_state(ReplicaState.STARTING, concat(self._context.cluster.data, ": ", e))
                 await anyio.sleep(RECHECK_SECONDS)
             except QueryFailed as e:

@@ -5,14 +5,8 @@ PostgreSQL does not replay WAL if these settings are lower than they were on the
 
 from __future__ import annotations
 
-import subprocess
-
 from hasys.resources.postgresql.control_data import read_control_fields
-from hasys.resources.postgresql.local_instance_discovery import (
-    PostgresCluster,
-    read_setting_query_result,
-    start_setting_query,
-)
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, query_settings
 
 _CONTROL_FIELDS = {
     "max_connections": "max_connections setting",
@@ -40,6 +34,5 @@ def insufficient_limits(cluster: PostgresCluster) -> dict[str, str]:
     Raise ``PermanentError`` on failure.
     """
     required = required_limits(cluster)
-    queries: dict[str, subprocess.Popen[str]] = {name: start_setting_query(cluster, name) for name in required}
-    configured = {name: int(read_setting_query_result(cluster.config.parent, query)) for name, query in queries.items()}
-    return {name: str(value) for name, value in required.items() if configured[name] < value}
+    configured = query_settings(cluster, required)
+    return {name: str(value) for name, value in required.items() if int(configured[name]) < value}

@@ -15,13 +15,12 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
-import anyio
-
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.sql_session import session_options
+from hasys.util import async_commands, commands
 from hasys.util.files import sync_directory
 
 log = logging.getLogger(__name__)
@@ -95,8 +94,10 @@ async def restore_unlogged_after_promotion(server: PostgresServer) -> None:
             server.login_role,
         ]
         environment = {"PGDATABASE": name, "PGOPTIONS": f"{session_options(cluster.version)} {_OPTIONS}"}
-        result = await anyio.run_process([*argv, "-c", _REINDEX_SQL], env=environment, cwd="/", check=False)
-        if result.returncode:
+        result = await async_commands.run(
+            [*argv, "-c", _REINDEX_SQL], timeout=commands.NO_TIMEOUT, check=False, environment=environment, cwd="/"
+        )
+        if result.status:
             log.warning(
                 "%s: cannot rebuild the unlogged GiST indexes of database %s; run REINDEX on them: %r",
                 cluster.name,

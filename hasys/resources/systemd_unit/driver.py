@@ -25,6 +25,7 @@ import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.unit_status import UnitStatus
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
@@ -36,8 +37,8 @@ from hasys.resources.systemd_unit.systemctl import (
     RELOAD_TIMEOUT_SECONDS,
     START_QUERY_TIMEOUT_SECONDS,
     Systemctl,
-    UnitStatus,
 )
+from hasys.util import systemd
 from hasys.util.files import PUBLIC_MODE, replace_file, replace_symlink
 from hasys.v1 import objects_pb2
 
@@ -500,9 +501,7 @@ async def preflight_error(unit: str, systemctl: Systemctl) -> str:
 def remove_drop_in(directory: Path) -> None:
     """Remove the files of hasys from the drop-in directory of a unit. The caller must reload systemd."""
     for name in (unit_checks_and_drop_in.DROP_IN_NAME, LEGACY_DROP_IN, START_LINK):
-        (directory / name).unlink(missing_ok=True)
-    with contextlib.suppress(OSError):  # The directory is missing, or has other drop-ins.
-        directory.rmdir()
+        systemd.remove_drop_in(directory / name)
 
 
 def _has_loaded_drop_in(status: UnitStatus) -> bool:

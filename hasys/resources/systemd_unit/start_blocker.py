@@ -10,6 +10,8 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from hasys.util import systemd
+
 DROP_IN_NAME = "zzz-hasys-upgrade.conf"
 _MARKER_NAME = "hasys.upgrade"
 
@@ -21,9 +23,8 @@ def block(runtime_dir: Path, unit: str, owner: str) -> bool:
     (directory / _MARKER_NAME).touch()
     if (directory / DROP_IN_NAME).exists():
         return False
-    condition = f"ConditionPathExists=!%t/systemd/system/{directory.name}/{_MARKER_NAME}"
-    (directory / DROP_IN_NAME).write_text(f"{_header(owner)}[Unit]\n{condition}\n")
-    return True
+    marker = f"%t/systemd/system/{directory.name}/{_MARKER_NAME}"
+    return systemd.block_start(directory / DROP_IN_NAME, _header(owner), marker=marker)
 
 
 def allow(runtime_dir: Path, unit: str) -> None:
@@ -37,9 +38,7 @@ def remove_all(runtime_dir: Path, owner: str) -> bool:
     files = [file for file in runtime_dir.glob(f"*.d/{DROP_IN_NAME}") if file.read_text().startswith(_header(owner))]
     for file in files:
         file.with_name(_MARKER_NAME).unlink(missing_ok=True)
-        file.unlink()
-        with suppress(OSError):  # The unit has other drop-ins.
-            file.parent.rmdir()
+        systemd.remove_drop_in(file)
     return bool(files)
 
 

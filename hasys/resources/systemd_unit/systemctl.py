@@ -1,17 +1,20 @@
-"""Query and control systemd units through ``systemctl``, with a timeout on every call."""
+"""The agent's asynchronous calls of ``systemctl``. They share commands and parsing with :mod:`hasys.util.systemd`."""
 
 from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from hasys.linux import cgroup
 from hasys.model.coded_messages import concat, msg
+from hasys.model.unit_status import UnitStatus, parse_units
 from hasys.resources.driver import TemporaryError
-from hasys.resources.system_commands import CommandHung, CommandRunner
+from hasys.util import systemd
+from hasys.util.async_commands import CommandRunner
+from hasys.util.commands import CommandHung
 
 QUERY_TIMEOUT_SECONDS = 3.0
 """The default timeout for a call.
@@ -29,24 +32,11 @@ RELOAD_TIMEOUT_SECONDS = 60.0
 JOURNAL_LINES = 20
 """The number of journal lines that are kept when a unit fails."""
 
-ACTIVE_STATES = ("active", "reloading", "refreshing")
-TRANSITION_STATES = ("activating", "deactivating")
-"""The ``ActiveState`` values of a unit that is starting or stopping.
-
-The values in neither list are inactive, failed and maintenance (its files are being cleaned). See
-``unit_active_state_table`` in systemd's unit-def.c.
-"""
-
 PROPERTIES = (
     "Id", "LoadState", "ActiveState", "SubState", "Result", "ExecMainStatus", "ConditionResult", "Job", "Type",
     "RemainAfterExit", "Restart", "Slice", "ControlGroup", "UnitFileState", "TriggeredBy", "ConsistsOf", "BoundBy",
     "RequiredBy", "DropInPaths",
 )  # fmt: skip
-
-_CONTROLLERS = frozenset((
-    "cpu", "cpuacct", "cpuset", "io", "blkio", "memory", "devices", "pids", "bpf-firewall", "bpf-devices",
-    "bpf-foreign", "bpf-socket-bind", "bpf-restrict-network-interfaces",
-))  # fmt: skip
 
 
 def node_unit_name(instance: str, parent_cgroup: str = "") -> str:
@@ -60,73 +50,11 @@ def node_unit_name(instance: str, parent_cgroup: str = "") -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class UnitStatus:
-    """The properties of a unit as systemd reports them, indexed by property name."""
-
-    properties: Mapping[str, str]
-
-    def __getitem__(self, name: str) -> str:
-        return self.properties.get(name, "")
-
-    def get_list(self, name: str) -> list[str]:
-        """Return a property that lists units or files."""
-        return self[name].split()
-
-    @property
-    def is_restarting(self) -> bool:
-        """Whether the unit has exited and systemd is about to start it again."""
-        return "auto-restart" in self["SubState"]
-
-    @property
-    def is_active(self) -> bool:
-        return self["ActiveState"] in ACTIVE_STATES
-
-    @property
-    def has_job(self) -> bool:
-        """Whether systemd has a pending job for the unit."""
-        return self["Job"] not in ("", "0")
-
-    @property
-    def is_exiting(self) -> bool:
-        """Whether the unit has exited by itself and systemd is cleaning up (other processes, ``ExecStopPost=``)."""
-        return self["ActiveState"] == "deactivating" and not self.has_job
-
-    @property
-    def is_active_or_pending(self) -> bool:
-        """Whether the unit is active, is starting or stopping, or has a pending job."""
-        return self["ActiveState"] in (*ACTIVE_STATES, *TRANSITION_STATES) or self.has_job
-
-    def cgroup_path(self, unit: str) -> str:
-        """Return the cgroup that the unit has, or will have once started, relative to the cgroup file system."""
-        return (
-            self["ControlGroup"].lstrip("/") or f"{_slice_path(self['Slice'])}{_escape_cgroup_name(self['Id'] or unit)}"
-        )
-
-
-def _slice_path(name: str) -> str:
-    """Return the cgroup path of a slice. ``a-b.slice`` is nested in ``a.slice``; see systemd.slice(5)."""
-    if name == "-.slice":
-        return ""
-    parts = (name or "system.slice").removesuffix(".slice").split("-")
-    return "".join(f"{'-'.join(parts[: n + 1])}.slice/" for n in range(len(parts)))
-
-
-def _escape_cgroup_name(unit: str) -> str:
-    """Return the name of a unit's cgroup.
-
-    A name that could be mistaken for a kernel file gets a leading underscore (``cg_needs_escape`` in systemd's
-    cgroup-util.c).
-    """
-    first = unit.partition(".")[0]
-    return f"_{unit}" if unit[:1] in ("_", ".") or first == "cgroup" or first in _CONTROLLERS else unit
-
-
-@dataclass(frozen=True, slots=True)
 class Systemctl:
     """The ``systemctl`` and ``journalctl`` operations that a SystemdUnit needs."""
 
     program: str = "systemctl"
-    runtime_dir: Path = Path("/run/systemd/system")
+    runtime_dir: Path = systemd.RUNTIME_DIR
     """The directory for drop-ins that last until the next boot."""
     node_unit: str = ""
     """The unit that hands this node's groups over when it stops."""
@@ -145,11 +73,11 @@ class Systemctl:
 
     async def show(self, *units: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> Sequence[UnitStatus]:
         """Return the status of each unit. Raise ``TemporaryError`` on failure."""
-        code, text = await self._run(timeout, "show", f"--property={','.join(PROPERTIES)}", "--", *units)
-        parsed = [dict(line.split("=", 1) for line in part.splitlines() if "=" in line) for part in text.split("\n\n")]
+        code, text = await self._run(timeout, *systemd.show_arguments(units, PROPERTIES))
+        parsed = parse_units(text)
         if code or len(parsed) != len(units):
             raise TemporaryError(f"systemctl show {' '.join(units)}: {text.strip()[-200:]}")
-        return [UnitStatus(properties) for properties in parsed]
+        return parsed
 
     async def call(self, *args: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> tuple[int, str]:
         """Run ``systemctl`` and return its exit status and last line of output, ignoring "See ..." hints.
@@ -170,19 +98,19 @@ class Systemctl:
             f"--lines={JOURNAL_LINES}",
             f"--unit={unit}",
         )
-        with contextlib.suppress(OSError, CommandHung):
+        with contextlib.suppress(OSError):
             code, text = await self._runner.run(command, QUERY_TIMEOUT_SECONDS, key=self.journalctl)
             return text if code == 0 else ""
         return ""
 
     async def _run(self, timeout: float, *args: str) -> tuple[int, str]:
-        command = (self.program, "--no-pager", "--no-ask-password", *args)
+        command = systemd.command_line(*args, program=self.program)
         try:
             code, output = await self._runner.run(command, timeout, key=args[0])
-        except OSError as e:
-            raise TemporaryError(f"{self.program}: {e.strerror}") from None
         except CommandHung as e:
             raise TemporaryError(concat("systemctl ", args[0], ": ", e)) from None
+        except OSError as e:
+            raise TemporaryError(f"{self.program}: {e.strerror}") from None
         if code is None:
             raise TemporaryError(
                 msg(

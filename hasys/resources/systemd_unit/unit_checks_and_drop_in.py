@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
-from hasys.resources.systemd_unit.systemctl import UnitStatus
+from hasys.model.unit_status import UnitStatus
 
 DROP_IN_NAME = "zzz-hasys.conf"
 """Drop-ins apply in the order of their names, regardless of directory (systemd.unit(5)).

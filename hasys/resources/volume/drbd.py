@@ -9,7 +9,8 @@ from hasys.linux.drbd import DrbdPaths
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume
 from hasys.model.errors import HasysError
-from hasys.resources.system_commands import CommandHung, CommandRunner
+from hasys.util.async_commands import CommandRunner
+from hasys.util.commands import CommandHung
 
 STATUS_TIMEOUT_SECONDS = 10.0
 """The timeout for a status query."""

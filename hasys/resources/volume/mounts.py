@@ -19,7 +19,8 @@ from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model import compat, mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.mount_table import Mount
-from hasys.resources.system_commands import CommandHung, CommandRunner
+from hasys.util.async_commands import CommandRunner
+from hasys.util.commands import NO_TIMEOUT, CommandHung
 
 PROBE_TIMEOUT_SECONDS = 1.0
 """The timeout for one probe of a disk."""
@@ -127,7 +128,7 @@ class MountManager:
 
     async def is_fs_larger_than_disk(self, device: str) -> bool:
         """Return whether an ext4 file system on the device is larger than this kernel believes the disk to be."""
-        _, output = await self._run(("env", "LC_ALL=C", "dumpe2fs", "-h", device), PROBE_TIMEOUT_SECONDS)
+        _, output = await self._run(("dumpe2fs", "-h", device), PROBE_TIMEOUT_SECONDS)
         header = dict(line.partition(":")[::2] for line in output.splitlines())
         count, size = header.get("Block count", "").strip(), header.get("Block size", "").strip()
         disk_bytes = devices.size_of(devices.number_of(device))
@@ -170,7 +171,7 @@ class MountManager:
         if devices.is_removed(mount.device):
             return True
         if mount.type == "xfs":  # After a shutdown even stat fails: xfs_vn_getattr().
-            code, output = await self._run(("env", "LC_ALL=C", "stat", mount.point), PROBE_TIMEOUT_SECONDS)
+            code, output = await self._run(("stat", mount.point), PROBE_TIMEOUT_SECONDS)
         elif mount.type in EXT_TYPES and _has_ext4_errors(mount):
             code, output = await self._run(
                 (sys.executable, "-I", "-S", "-c", _WRITE_PROBE_SCRIPT, mount.point), PROBE_TIMEOUT_SECONDS
@@ -206,7 +207,7 @@ class MountManager:
             mounted=mounted,
         )
 
-    async def _run(self, argv: tuple[str, ...], timeout: float | None = None) -> tuple[int | None, str]:
+    async def _run(self, argv: tuple[str, ...], timeout: float = NO_TIMEOUT) -> tuple[int | None, str]:
         """Run a command and return its exit status and output.
 
         The status is None if the command timed out, or if an earlier run of the same command still hangs.

@@ -66,7 +66,7 @@ def test_leave_on_non_member_is_refused(hasys: Run) -> None:
 @pytest.fixture
 def cluster(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RealCluster]:
     """Start a cluster of real stores on a machine without systemd."""
-    monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", tmp_path / "none")
+    monkeypatch.setattr("hasys.util.systemd.RUNTIME_DIR", tmp_path / "none")
     monkeypatch.setattr("hasys.node.installation.systemd_unit_installer.UNIT_DIR", tmp_path / "none")
     real_cluster = RealCluster(hasys, tmp_path / "c")
     real_cluster.init()

@@ -236,7 +236,7 @@ def test_directory_replication_ports_are_checked_before_first_resync(cluster_dir
 
 def test_cgroup_hierarchy_not_used_by_systemd_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hasys.linux.cgroup.mount_point", lambda: tmp_path)
-    monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", tmp_path)
+    monkeypatch.setattr("hasys.util.systemd.RUNTIME_DIR", tmp_path)
     assert host_checks.check_cgroups().state == host_checks.WARN
     (tmp_path / "init.scope").mkdir()
     assert host_checks.check_cgroups().state == host_checks.GOOD

@@ -29,7 +29,7 @@ case "$*" in
 esac
 """
 UFW = """#!/bin/sh
-[ "$LC_ALL $LANGUAGE" = "C C" ] || exec echo '상태: 활성'
+[ "$LC_ALL $LANGUAGE" = "C.UTF-8 C" ] || exec echo '상태: 활성'
 echo 'Status: {status}
 Default: {default} (incoming), allow (outgoing), disabled (routed)
 

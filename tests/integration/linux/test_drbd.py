@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+import os
 import re
+import signal
 import subprocess
+import threading
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -19,6 +22,7 @@ from hasys.model import drbd_status as model_drbd_status
 from hasys.model.drbd_status import Peer, StatusParseError, Volume
 from hasys.model.errors import HasysError
 from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.util import commands
 from tests.proofs import proves
 from tests.support.lab.fake_drbd import FakeDrbd
 from tests.support.messages import english, pattern
@@ -258,19 +262,18 @@ async def test_unresponsive_tool_is_killed_and_reported() -> None:
         await DrbdAdmin()._run(("sleep", "600"), 0.1)
 
 
-async def test_commands_are_refused_while_earlier_command_is_hung_in_kernel() -> None:
-    admin = DrbdAdmin()
-    # Stands in for a process that survives SIGKILL.
-    hung_process = admin._runner.hung[""] = await anyio.open_process(("sleep", "600"))
-    with pytest.raises(HasysError, match=pattern("resource.command_not_exited", pid=hung_process.pid)):
+async def test_commands_are_refused_while_earlier_command_is_hung_in_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
+    admin, spared, threads = DrbdAdmin(), list[int](), set(threading.enumerate())
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "kill", lambda pid, _: spared.append(pid))  # The process survives SIGKILL.
+        patch.setattr(commands, "KILL_TIMEOUT_SECONDS", 0.0)
+        with pytest.raises(HasysError, match=pattern("replicated_volume.command_timeout")):
+            await admin._run(("sleep", "600"), 0)
+    (reaper,) = set(threading.enumerate()) - threads
+    with pytest.raises(HasysError, match=pattern("resource.command_not_exited", pid=spared[0])):
         await admin._run(("true",))
-    other = await anyio.open_process(("true",), stdout=None, stderr=None)
-    await other.wait()
-    await admin._runner._kill_and_close(other, "")  # This command started before the hang and exits after it.
-    with pytest.raises(HasysError, match=pattern("resource.command_not_exited", pid=hung_process.pid)):
-        await admin._run(("true",))
-    hung_process.kill()
-    await hung_process.wait()
+    os.kill(spared[0], signal.SIGKILL)
+    reaper.join()
     assert await admin._run(("echo", "x")) == (0, "x\n")
 
 

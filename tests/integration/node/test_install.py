@@ -170,7 +170,7 @@ def test_start_failure_reports_systemd_error(
 def test_start_without_systemd_suggests_node_run(
     hasys: Run, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", tmp_path / "none")
+    monkeypatch.setattr("hasys.util.systemd.RUNTIME_DIR", tmp_path / "none")
     result = hasys("install", "--config", cluster_dir / "n1", "--unit-dir", tmp_path / "x", "--start")
     assert (result.exit_code, has_message(result.stderr, "install.no_systemd")) == (1, True)
 

@@ -15,7 +15,7 @@ from tests.support.cli.fake_systemctl import FakeSystemctl
 def test_start_restarts_only_a_running_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: bool) -> None:
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
     monkeypatch.setattr("hasys.node.installation.manager_systemd_units.UNIT_DIR", tmp_path)
-    monkeypatch.setattr("hasys.node.systemd.is_active", lambda unit: running)
+    monkeypatch.setattr("hasys.util.systemd.is_active", lambda unit: running)
     service = SandboxedService("hasys-manager", "manager")
     service.start(service.render_unit(["manager", "run", "--proxy", "192.0.2.15"]), ignore_progress, ignore_progress)
     assert systemctl.calls[0] == "daemon-reload"

@@ -18,8 +18,9 @@ import anyio
 import pytest
 
 from hasys.lab.powerswitch import PowerSwitch
-from hasys.resources import fence_agent, system_commands
+from hasys.resources import fence_agent
 from hasys.resources.fence_agent import FenceFailed, fence
+from hasys.util import commands
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import english, pattern
 
@@ -133,7 +134,7 @@ async def test_invalid_line_in_secret_file_is_reported(switch: PowerSwitch, secr
 @pytest.fixture
 def long_kill_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, a killed process may linger for a while without being hung in the kernel."""
-    monkeypatch.setattr(system_commands, "KILL_TIMEOUT_SECONDS", 30.0)
+    monkeypatch.setattr(commands, "KILL_TIMEOUT_SECONDS", 30.0)
 
 
 @pytest.mark.usefixtures("long_kill_timeout")

@@ -14,7 +14,7 @@ class FakeSystemctl:
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self._call_log, self._directory = directory / "asked", directory
         monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
-        monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", directory)
+        monkeypatch.setattr("hasys.util.systemd.RUNTIME_DIR", directory)
         monkeypatch.setattr(
             "hasys.node.installation.runtime_cleanup.clean_up", lambda config: True
         )  # Spare the host that runs the tests.
@@ -24,7 +24,8 @@ class FakeSystemctl:
         """Make systemctl fail when it is called with ``subcommand``."""
         program = self._directory / "systemctl"
         program.write_text(
-            f'#!/bin/sh\necho "$@" >>{self._call_log}\n[ "$1" != {subcommand} ] || {{ echo no way >&2; exit 1; }}\n'
+            '#!/bin/sh\n[ "$1" != --no-ask-password ] || shift\n'
+            f'echo "$@" >>{self._call_log}\n[ "$1" != {subcommand} ] || {{ echo no way >&2; exit 1; }}\n'
         )
         program.chmod(0o755)
 

@@ -53,7 +53,7 @@ def join_server_pids(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterato
     pids = JoinServerPids()
     spawn = join_server_launcher._spawn_join_server
     monkeypatch.setattr(join_server_launcher, "_spawn_join_server", lambda *args: pids.append(spawn(*args)))
-    monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", tmp_path / "none")
+    monkeypatch.setattr("hasys.util.systemd.RUNTIME_DIR", tmp_path / "none")
     yield pids
     pids.kill()
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.adoption import commands, units
+from hasys.adoption import units
 from hasys.adoption.pacemaker import inspection, steps
 from hasys.adoption.pacemaker.cib import Action, Cib, ClusterStatus, parse_actions
 from hasys.adoption.pacemaker.steps import Pacemaker
@@ -17,6 +17,7 @@ from hasys.adoption.pacemaker.tools import PacemakerTools
 from hasys.adoption.product import AdoptionPlan, Inspection, Step
 from hasys.importing.pacemaker import report
 from hasys.model.errors import Refused
+from hasys.util import systemd
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import has_message, pattern
@@ -121,11 +122,10 @@ class FakeCluster(PacemakerTools):
     def sleep(self, seconds: float) -> None:
         self.now += seconds
 
-    def systemctl(self, command: Sequence[str], **_: object) -> tuple[int, str]:
-        if command[1] in ("start", "stop"):
-            self.log += [f"{command[1]} {unit}" for unit in command[3:]]
-            self.is_running = command[1] == "start"
-        return 0, ""
+    def systemctl(self, action: str, *arguments: str, **_: object) -> None:
+        if action in ("start", "stop"):
+            self.log += [f"{action} {unit}" for unit in arguments[1:]]
+            self.is_running = action == "start"
 
     def run_on(self, member: str, command: Sequence[str]) -> tuple[int, str]:
         if "route" in command:
@@ -152,10 +152,10 @@ class FakeCluster(PacemakerTools):
 def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> FakeCluster:
     fake = FakeCluster()
     monkeypatch.setattr(steps, "time", SimpleNamespace(monotonic=lambda: fake.now, sleep=fake.sleep))
-    monkeypatch.setattr(steps, "RUNTIME_UNIT_DIR", tmp_path)
+    monkeypatch.setattr(systemd, "RUNTIME_DIR", tmp_path)
     monkeypatch.setattr(report, "SECRET_DIRECTORY", str(tmp_path))
     monkeypatch.setattr(inspection, "read_installed_agent", lambda _: None)
-    monkeypatch.setattr(commands, "run", fake.systemctl)
+    monkeypatch.setattr(systemd, "control", fake.systemctl)
     monkeypatch.setattr(units, "is_active", lambda _: fake.is_running)
     monkeypatch.setattr(units, "block", lambda unit, _, **__: fake.log.append(f"block {unit}"))
     monkeypatch.setattr(units, "unblock", lambda _: None)

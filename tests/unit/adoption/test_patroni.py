@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from hasys.adoption import commands
 from hasys.adoption.patroni import plan
 from hasys.adoption.patroni.installation import read_installation
 from hasys.adoption.patroni.plan import LiveCluster, Member, StepSettings
 from hasys.adoption.patroni.vip_manager import VipManager, find_vip_managers
 from hasys.model.errors import Refused
+from hasys.util import commands
 from tests.proofs import proves
 
 pytestmark = proves("J10")
@@ -33,8 +33,9 @@ def with_config(**sections: Mapping[str, object]) -> LiveCluster:
 
 
 def fake_systemd(monkeypatch: pytest.MonkeyPatch, unit: str, properties: str) -> None:
-    def run(command: Sequence[str], **options: object) -> tuple[int, str]:
-        return 0, properties if "show" in command else f"{unit} loaded active running x\n"
+    def run(command: Sequence[str], **options: object) -> commands.Result:
+        output = properties if "show" in command else f"{unit} loaded active running x\n"
+        return commands.Result(command, 0, output.encode())
 
     monkeypatch.setattr(commands, "run", run)
 

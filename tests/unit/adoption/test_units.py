@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.adoption import commands, units
+from hasys.adoption import units
 from hasys.adoption.product import Inspection
+from hasys.util import systemd
 from tests.support.messages import has_message
 
 
@@ -16,8 +17,8 @@ from tests.support.messages import has_message
 def test_stop_commands_of_a_unit_that_is_killed_are_turned_off(
     runs_stop_commands: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(units, "UNIT_DIR", tmp_path)
-    monkeypatch.setattr(commands, "run", lambda _: (0, ""))
+    monkeypatch.setattr(systemd, "UNIT_DIR", tmp_path)
+    monkeypatch.setattr(systemd, "control", lambda _: None)
     units.block("x.service", "patroni", runs_stop_commands=runs_stop_commands)
     lines = set((tmp_path / "x.service.d" / units.DROP_IN_NAME).read_text().splitlines())
     assert ({"ExecStop=", "ExecStopPost="} <= lines) != runs_stop_commands

@@ -23,7 +23,7 @@ def test_uninstall_removes_only_the_units_and_only_if_confirmed(
     hasys: Run, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str], answer: str,
     is_removed: bool,
 ) -> None:  # fmt: skip
-    monkeypatch.setattr("hasys.node.systemd.is_running", lambda: False)
+    monkeypatch.setattr("hasys.util.systemd.is_running", lambda: False)
     monkeypatch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=False))
     monkeypatch.setenv(CONFIG_VARIABLE, str(cluster_dir / "n1/node.yaml"))
     unit = tmp_path / "hasys-demo-n1.service"
@@ -38,7 +38,7 @@ def test_uninstall_removes_only_the_units_and_only_if_confirmed(
 def test_uninstall_mentions_majority_and_membership_only_on_a_member(
     hasys: Run, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_member: bool
 ) -> None:
-    monkeypatch.setattr("hasys.node.systemd.is_running", lambda: False)
+    monkeypatch.setattr("hasys.util.systemd.is_running", lambda: False)
     monkeypatch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=not is_member))
     (tmp_path / "hasys-demo-n1.service").touch()
     result = hasys("uninstall", "--config", cluster_dir / "n1/node.yaml", "--unit-dir", tmp_path, text="y\n")

@@ -20,7 +20,7 @@ from hasys.config import Member, NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.lease import connectivity_probe, wire
 from hasys.model.errors import Refused
-from hasys.node import jobs, systemd
+from hasys.node import jobs
 from hasys.node.creation.cluster_directory import write_cluster_directories
 from hasys.node.creation.init_validation import plan_cluster
 from hasys.node.installation import systemd_unit_installer
@@ -31,6 +31,7 @@ from hasys.node.shared_witness.registry import Registry
 from hasys.node.shared_witness.restore_detection import STAMP_FILE, discard_restored_journal
 from hasys.node.shared_witness.supervisor import is_hung
 from hasys.node.shared_witness.worker import StoreInterrupted, StoreThread
+from hasys.util import systemd
 from hasys.util.tls import cluster_protocol
 from hasys.workflows.progress import ignore_progress
 from tests.support.messages import pattern

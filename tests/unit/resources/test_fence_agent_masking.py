@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from hasys.resources.fence_agent import run_agent
-from hasys.resources.system_commands import MAX_OUTPUT_BYTES
+from hasys.util.async_commands import MAX_OUTPUT_BYTES
 
 SECRET = "QQQQQQ-ZZZZZZ"
 

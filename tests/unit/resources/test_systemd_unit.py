@@ -10,13 +10,14 @@ import anyio
 import pytest
 from anyio.lowlevel import checkpoint
 
+from hasys.model.unit_status import UnitStatus
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, Supervision, TemporaryError
 from hasys.resources.systemd_unit.driver import START_LINK, create_systemd_unit_driver
-from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS, UnitStatus
+from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message, pattern, starts_with_message

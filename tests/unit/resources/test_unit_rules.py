@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.resources.systemd_unit.systemctl import UnitStatus, node_unit_name
+from hasys.model.unit_status import UnitStatus
+from hasys.resources.systemd_unit.systemctl import node_unit_name
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME, find_obstacle, find_risks, render_drop_in
 from tests.support.messages import english, has_message
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import subprocess
+import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 
@@ -16,6 +16,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.modules import templates
 from hasys.modules.definition import Module, Parameter, is_condition_met
+from hasys.util import commands
 
 DETECT_TIMEOUT_SECONDS = 10.0
 """The timeout for a command that detects a parameter's value."""
@@ -128,14 +129,11 @@ def detect_value(parameter: Parameter, values: Mapping[str, str]) -> str:
         return ""
     try:
         argv = [templates.substitute_placeholders(argument, values) for argument in parameter.find]
-        result = subprocess.run(
-            argv, capture_output=True, text=True, errors="replace", check=False, cwd="/", stdin=subprocess.DEVNULL,
-            timeout=DETECT_TIMEOUT_SECONDS,
-        )  # fmt: skip
-        lines = result.stdout.split("\n") if result.returncode == 0 else []
+        result = commands.run(argv, timeout=DETECT_TIMEOUT_SECONDS, environment=os.environ, cwd="/")
+        lines = result.stdout_bytes.decode().split("\n")  # A manifest cannot name a path in another encoding.
         value = next((line.strip() for line in lines if line.strip()), "")
         parameter.parse(value)
-    except (OSError, subprocess.TimeoutExpired, Refused):
+    except (Refused, UnicodeDecodeError):
         return ""
     return value
 

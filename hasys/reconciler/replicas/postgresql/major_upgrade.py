@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from subprocess import SubprocessError
 from typing import TYPE_CHECKING
 
 import anyio
@@ -95,7 +94,7 @@ class MajorUpgradeSteps:
             job.result = await self._run_step(job.request)
         except HasysError as e:
             job.result = e
-        except (OSError, SubprocessError) as e:
+        except OSError as e:
             job.result = Refused(str(e))
         except Exception as e:  # Do not affect the groups on this node.
             log.exception("%s of %s: unexpected error in a major upgrade", self._replica.ref, self._replica.ref.group)

@@ -6,10 +6,7 @@ The standby reads, checks and compresses the files. The primary only passes the 
 from __future__ import annotations
 
 import json
-import math
-import subprocess
 import sys
-from subprocess import SubprocessError
 
 import anyio
 from anyio import to_thread
@@ -20,6 +17,7 @@ from hasys.resources.postgresql.backup.pgbackrest import PROGRAM, PgBackRestFail
 from hasys.resources.postgresql.backup.role_loop import RETRY_SECONDS
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import ROLE
+from hasys.util import commands
 from hasys.v1 import objects_pb2 as pb
 
 PORT_OFFSET = 4000
@@ -54,7 +52,7 @@ async def serve_files(context: ReplicaContext, spec: pb.PostgreSQLBackup) -> Non
                 # If the port is in use, newer versions of pgBackRest keep trying instead of exiting. A backup would
                 # then connect to the other program, and wait for the TLS handshake without a timeout.
                 await (await anyio.create_tcp_listener(local_host=source.address, local_port=source.port)).aclose()
-                await run_as_server_user(cluster, argv, math.inf)
+                await run_as_server_user(cluster, argv, commands.NO_TIMEOUT)
             except OSError:
                 state.set_warning("server", _cannot_listen_message(source))
             except PgBackRestFailed as e:
@@ -89,7 +87,7 @@ async def _tls_options(context: ReplicaContext, prefix: str) -> list[str]:
         paths = await to_thread.run_sync(
             _write_tls_files, context, context.backups.get_address(), abandon_on_cancel=True
         )
-    except (OSError, SubprocessError) as e:
+    except OSError as e:
         raise PgBackRestFailed(
             msg(
                 "postgresql.certificate_failed",
@@ -102,13 +100,10 @@ async def _tls_options(context: ReplicaContext, prefix: str) -> list[str]:
 
 
 def _write_tls_files(context: ReplicaContext, address: str) -> dict[str, str]:
-    result = subprocess.run(
+    result = commands.run(
         [sys.executable, "-P", "-m", "hasys.resources.postgresql.backup.certificates"],
-        input=f"{context.password} {address}",
-        capture_output=True,
-        text=True,
         timeout=CERTIFICATE_TIMEOUT_SECONDS,
-        check=True,
+        stdin=f"{context.password} {address}".encode(),
     )
     paths = {}
     for kind, text in json.loads(result.stdout).items():

@@ -6,24 +6,17 @@ every credential, stay in the user's file.
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 import shutil
-import signal
-import subprocess
-import threading
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 
-import anyio
-from anyio import to_thread
-
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, setpriv_prefix
 from hasys.resources.postgresql.sql_session import session_options
+from hasys.util import async_commands, commands
 from hasys.v1 import objects_pb2 as pb
 
 PROGRAM = "pgbackrest"
@@ -96,37 +89,20 @@ async def run_as_server_user(cluster: PostgresCluster, argv: Sequence[str], time
             msg("postgresql_backup.not_installed", "pgBackRest is not installed; install the package pgbackrest")
         )
     setpriv = setpriv_prefix(cluster.user)[:-1] or ["setpriv"]
-    process = subprocess.Popen(  # noqa: ASYNC220  # anyio would wait for a killed process.
-        [*setpriv, "--pdeathsig=TERM", "--", *argv],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        encoding="utf-8",
-        errors="replace",
-        cwd="/",
-        env=_environment(cluster),
-        start_new_session=True,
-    )
-    # The thread starts before any cancellation, so it always closes the pipes and reaps the process.
-    outputs: list[str] = []
-    reader = threading.Thread(target=lambda: outputs.extend(process.communicate()), daemon=True)
-    reader.start()
     try:
-        with anyio.fail_after(timeout):
-            # The separate limiter keeps a long backup from occupying one of the agent's few threads.
-            await to_thread.run_sync(reader.join, abandon_on_cancel=True, limiter=anyio.CapacityLimiter(1))
-    except TimeoutError:
+        result = await async_commands.run(
+            [*setpriv, "--pdeathsig=TERM", "--", *argv], timeout=timeout, check=False, wait_after_kill=False,
+            environment=_environment(cluster), cwd="/", new_session=True,
+        )  # fmt: skip
+    except commands.CommandHung as error:
+        raise PgBackRestFailed(concat("pgBackRest: ", str(error))) from None
+    except commands.CommandTimeout:
         raise PgBackRestFailed(
             msg("postgresql_backup.timeout", "pgBackRest did not finish within {seconds:g} s", seconds=timeout)
         ) from None
-    finally:
-        if process.returncode is None:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-    stdout, stderr = outputs
-    if process.returncode:
-        raise PgBackRestFailed(describe_failure(stderr or f"exit status {process.returncode}"), process.returncode)
-    return stdout
+    if result.status:
+        raise PgBackRestFailed(describe_failure(result.stderr or f"exit status {result.status}"), result.status)
+    return result.stdout
 
 
 def describe_failure(output: str) -> str:

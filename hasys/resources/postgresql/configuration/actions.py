@@ -9,7 +9,6 @@ import re
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from subprocess import SubprocessError
 
 import anyio
 
@@ -52,7 +51,7 @@ async def _connect(context: ReplicaContext) -> AsyncIterator[Session]:
     session = Session(context.cluster)
     try:
         yield session
-    except (OSError, SubprocessError) as e:
+    except OSError as e:
         raise TemporaryError(concat(context.cluster.config.parent, ": ", e)) from None
     finally:
         session.close()

@@ -40,7 +40,7 @@ def install(
     """Install the files, and return the new state and whether the server must reload.
 
     Files whose content the primary has never had are quarantined first. Raise ``PermanentError``, before any file is
-    changed, if the server could not start with the result. Raise ``OSError`` or ``SubprocessError`` on failure.
+    changed, if the server could not start with the result. Raise ``OSError`` on failure.
     """
     snapshot, layout = local_files.take_snapshot(settings), local_files.layout_of(settings)
     own, masked = snapshot.file_set, {*settings.forced_names(), *snapshot.node_overrides}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from subprocess import SubprocessError
 
 import anyio
 
@@ -78,7 +77,7 @@ async def _redirect_units(context: ReplicaContext) -> None:
     names = context.quarantine_writer.group, context.quarantine_writer.resource, context.node
     try:
         await DiskThreadPool().run(debian_units.redirect, context.cluster, *names)
-    except (OSError, SubprocessError) as e:
+    except OSError as e:
         log.warning("cannot make 'systemctl reload postgresql' act on %s: %s", context.cluster.name, e)
 
 

@@ -15,7 +15,6 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from subprocess import SubprocessError
 from typing import TYPE_CHECKING
 
 import anyio
@@ -357,7 +356,7 @@ class ConfigSharing:
             except Exception as e:
                 error = msg("postgresql_config.failed", "cannot share the configuration: {cause}", cause=str(e))
                 if error != self.error:
-                    is_expected = isinstance(e, HasysError | OSError | SubprocessError)
+                    is_expected = isinstance(e, HasysError | OSError)
                     log.warning("%s: %s", self._context.cluster.name, error, exc_info=not is_expected)
                 self.error, self._handled = error, None
 

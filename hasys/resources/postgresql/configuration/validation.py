@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from hasys.model.coded_messages import msg, program_output
@@ -20,6 +20,7 @@ from hasys.resources.postgresql.local_instance_discovery import (
 from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.postgresql.slots.files import read_states
 from hasys.resources.postgresql.sql_session import Session
+from hasys.util import commands
 
 _LIBRARY_SETTINGS = ("shared_preload_libraries", "session_preload_libraries", "archive_library")
 _FILE_SETTINGS = ("ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file")
@@ -36,7 +37,7 @@ _RULE_VIEWS = {FileKind.HBA: ("pg_hba_file_rules", 13), FileKind.IDENT: ("pg_ide
 def find_settings_error(settings: ManagedConfig, lines: Sequence[str]) -> str:
     """Return why the server could not start with these lines as its configuration, or "". The call blocks.
 
-    Raise ``OSError`` or ``SubprocessError`` if the check cannot be made.
+    Raise ``OSError`` if the check cannot be made.
     """
     return _parse_with_server(settings, lines) or _find_missing_file(settings.cluster, last_values(lines))
 
@@ -67,7 +68,7 @@ def find_slot_conflict(settings: ManagedConfig, lines: Sequence[str]) -> str:
     return ""
 
 
-def _query_server(settings: ManagedConfig, lines: Sequence[str], name: str) -> subprocess.CompletedProcess[str]:
+def _query_server(settings: ManagedConfig, lines: Sequence[str], name: str) -> commands.Result:
     """Have PostgreSQL print the value that the parameter ``name`` has with these lines as its configuration."""
     cluster, directory = settings.cluster, settings.runtime_file.parent
     file = settings.runtime_file.with_suffix(f".check-{os.urandom(4).hex()}")
@@ -75,28 +76,23 @@ def _query_server(settings: ManagedConfig, lines: Sequence[str], name: str) -> s
     write_file(file, join_lines(lines), cluster.user, durable=False)
     # With another data directory, the server does not also read the present postgresql.auto.conf.
     options = ["-c", f"config_file={file}", "-c", f"data_directory={directory}", "-c", "lc_messages=C"]
+    argv = [*setpriv_prefix(cluster.user), cluster.program("postgres"), "-C", name, "-D", str(directory), *options]
     try:
-        result = subprocess.run(
-            [*setpriv_prefix(cluster.user), cluster.program("postgres"), "-C", name, "-D", directory, *options],
-            capture_output=True,
-            text=True,
-            errors="replace",
-            timeout=SETTING_TIMEOUT_SECONDS,
-            cwd="/",
-            env={"LC_ALL": "C", "PATH": "/usr/bin:/bin"},
+        result = commands.run(
+            argv, timeout=SETTING_TIMEOUT_SECONDS, check=False, environment=commands.MINIMAL_ENVIRONMENT, cwd="/"
         )
     finally:
         file.unlink(missing_ok=True)
-    result.stderr = re.sub(rf' in file "{re.escape(str(file))}" line \d+', "", result.stderr)
-    return result
+    errors = re.sub(rf' in file "{re.escape(str(file))}" line \d+', "", result.stderr)
+    return replace(result, stderr_bytes=errors.encode())
 
 
 def _parse_with_server(settings: ManagedConfig, lines: Sequence[str]) -> str:
     result = _query_server(settings, lines, "port")
-    if result.returncode == 0:
+    if result.status == 0:
         return ""
     messages = [text for text in _LOG_MESSAGE.findall(result.stderr) if not text.startswith("skipping missing")]
-    error = messages[0] if messages else result.stderr.strip()[-200:] or f"exit status {result.returncode}"
+    error = messages[0] if messages else result.stderr.strip()[-200:] or f"exit status {result.status}"
     return program_output(error)
 
 

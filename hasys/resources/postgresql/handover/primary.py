@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from subprocess import SubprocessError
 
 import anyio
 
@@ -73,7 +72,7 @@ class PrimaryHandover:
                     raise PermanentError(str(e)) from None
                 context.set_state(context.status.state, str(e))
                 is_managed = False
-            except (OSError, SubprocessError) as e:
+            except OSError as e:
                 if self._is_adopting():
                     raise PermanentError(concat(context.cluster.data, ": ", e)) from None
                 raise

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from subprocess import SubprocessError
 
 import anyio
 
@@ -50,7 +49,7 @@ class StandbyHandover:
                 is_managed = await self._advance(handover)
             except (QueryFailed, UpstreamUnavailable) as e:
                 context.set_state(ReplicaState.STARTING, str(e))
-            except (OSError, SubprocessError, TemporaryError) as e:
+            except (OSError, TemporaryError) as e:
                 context.set_state(ReplicaState.STARTING, concat(context.cluster.data, ": ", e))
             if is_managed:
                 self._slot_deadline = None

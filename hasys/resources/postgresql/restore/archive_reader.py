@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -14,6 +13,7 @@ from hasys.resources.postgresql.backup.pgbackrest import PgBackRest
 from hasys.resources.postgresql.backup.repository import Archive, Backup
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.restore.wal_inventory import history_name, with_ancestors
+from hasys.util import commands
 
 LIST_TIMEOUT_SECONDS = 1800.0
 """The timeout for listing an archive, which may hold millions of files in an object store."""
@@ -69,13 +69,10 @@ def read_first_time(cluster: PostgresCluster, segments: Sequence[Path], start: i
     A promotion writes a record with its time at the start of the new timeline. The call blocks.
     """
     argv = [*cluster.command("pg_waldump"), "-n", str(MAX_DUMPED_RECORDS), "-s", control_data.format_lsn(start)]
+    argv += [str(segments[0]), str(segments[-1])]
     try:
-        result = subprocess.run(
-            [*argv, segments[0], segments[-1]],
-            capture_output=True,
-            text=True,
-            errors="replace",
-            env={"LC_ALL": "C", "TZ": "UTC"},
+        result = commands.run(
+            argv, timeout=commands.UNTIL_STALLED, check=False, environment={"LC_ALL": "C", "TZ": "UTC"}
         )
     except FileNotFoundError:  # Red Hat ships pg_waldump in postgresql-contrib.
         return None

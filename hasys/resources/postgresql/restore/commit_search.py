@@ -8,7 +8,6 @@ last earlier commit.
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -22,6 +21,7 @@ from hasys.resources.postgresql.backup.pgbackrest import PgBackRestFailed
 from hasys.resources.postgresql.control_data import format_lsn, parse_lsn
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.restore.wal_inventory import segment_start
+from hasys.util import commands
 
 BATCH_SEGMENTS = 8
 """The number of segments that are fetched at the same time and then read."""
@@ -90,20 +90,15 @@ class CommitSearch:
         argv = [*self.cluster.command("pg_waldump"), "-r", "Transaction", "-s", format_lsn(start), files[0], files[-1]]
         with (
             suppress(FileNotFoundError),  # Red Hat ships pg_waldump in postgresql-contrib.
-            subprocess.Popen(
-                list(map(str, argv)),
-                stdout=subprocess.PIPE,
-                stderr=subprocess.DEVNULL,
-                text=True,
-                errors="replace",
-                env={"LC_ALL": "C", "TZ": "UTC"},
+            commands.Process(
+                list(map(str, argv)), timeout=commands.UNTIL_STALLED, environment={"LC_ALL": "C", "TZ": "UTC"}
             ) as process,
         ):
-            for record in filter(None, map(_RECORD.search, process.stdout or ())):
+            for record in filter(None, map(_RECORD.search, process.lines())):
                 if record[3] <= limit:
                     self._end = parse_lsn(record[1]) + 1
                 elif record[2] != "PREPARE":
                     self.later_commit = parse_lsn(record[1])
                     return False
-            return process.wait() == 0
+            return process.wait().status == 0
         return False

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -22,7 +21,7 @@ from hasys.resources.postgresql import control_data, data_directories
 from hasys.resources.postgresql.atomic_file_io import read_file, write_file
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest, PgBackRestFailed, describe_failure
 from hasys.resources.postgresql.backup.repository import Archive, Backup, read_stanza
-from hasys.resources.postgresql.local_instance_discovery import read_setting_query_result, start_setting_query
+from hasys.resources.postgresql.local_instance_discovery import query_setting
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.restore import archive_reader, backup_selection, local_wal
 from hasys.resources.postgresql.restore.archive_reader import ArchiveListing
@@ -43,6 +42,7 @@ from hasys.resources.postgresql.restore.wal_inventory import (
 from hasys.resources.postgresql.restore.wal_truncation import truncate_wal
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
 from hasys.resources.postgresql.threads import DiskThreadPool
+from hasys.util import commands
 from hasys.util.quarantine import NoSpace, has_space
 
 AUTO_CONF = "postgresql.auto.conf"
@@ -417,11 +417,7 @@ class Recovery:
         histories = [history_name(t) for t in timelines if t in self._listing.history_files]
         files = [*histories, *(name for name in self._local_files if name.endswith(".history")), *plan.chain.segments]
         # An extension may define its own kinds of WAL records.
-        libraries = await self._threads.run(
-            lambda: read_setting_query_result(
-                self._live.config.parent, start_setting_query(self._live, "shared_preload_libraries")
-            )
-        )
+        libraries = await self._threads.run(lambda: query_setting(self._live, "shared_preload_libraries"))
         target = await self._resolve_time(plan, inventory.segment_size)
         settings = {**target_settings(target, plan.timeline), "shared_preload_libraries": libraries}
         return await self._server.replay(
@@ -476,7 +472,7 @@ class Recovery:
     def _sync_files(self) -> None:
         data = self._staged.data
         paths = [data, data / "pg_wal", *tablespace_locations(data)]
-        subprocess.run(["sync", "--file-system", "--", *paths], check=True)
+        commands.run(["sync", "--file-system", "--", *paths], timeout=commands.UNTIL_STALLED)
 
 
 def recovery_paths(context: ReplicaContext, area: StagingArea) -> ServicePaths:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from pathlib import Path
-from subprocess import SubprocessError
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
@@ -51,7 +50,7 @@ async def restore_replica(
                 await cluster.threads.run(write_file, cluster.data / AUTO_CONF, settings, cluster.user)
                 return True
         log.warning("%s: the WAL archive is too far behind %s; taking a base backup instead", cluster.name, peer.name)
-    except (HasysError, OSError, SubprocessError) as e:
+    except (HasysError, OSError) as e:
         log.warning("%s: cannot restore a backup; taking a base backup instead: %s", cluster.name, e)
     finally:
         await cluster.threads.run(area.remove)

@@ -11,7 +11,6 @@ import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from subprocess import SubprocessError
 
 import anyio
 from anyio.abc import TaskGroup
@@ -107,7 +106,7 @@ class Restorer:
                 job.outcome = await step()
         except HasysError as e:
             job.outcome = e
-        except (OSError, SubprocessError) as e:
+        except OSError as e:
             job.outcome = Refused(concat(self._area.root, ": ", e))
         except Exception as e:  # Do not affect the groups on this node.
             log.exception("unexpected error in a restore")
@@ -269,7 +268,7 @@ class Restorer:
         context.staged_slots.files = {}  # Their consumers have changes that the restore undoes.
         try:
             await context.cluster.threads.run(installation.install, context.quarantine_writer, self._area)
-        except (OSError, SubprocessError) as e:
+        except OSError as e:
             raise TemporaryError(concat(context.cluster.data, ": ", e)) from None
         self._committed_epoch = None
         self._report(None)

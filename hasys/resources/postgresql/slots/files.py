@@ -20,11 +20,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from hasys.resources.postgresql.atomic_file_io import owner_ids
-from hasys.resources.postgresql.local_instance_discovery import (
-    PostgresCluster,
-    read_setting_query_result,
-    start_setting_query,
-)
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, query_settings
 from hasys.resources.postgresql.slots.slot import ARCHIVE_SLOT, MEMBER_PREFIX
 from hasys.resources.postgresql.slots.state_file import SlotState
 from hasys.util.files import (
@@ -117,8 +113,7 @@ def install(cluster: PostgresCluster, staged: Mapping[str, SlotFiles]) -> None:
     copies = _copy_names(cluster, states)
     if not staged and not copies:
         return
-    queries = [start_setting_query(cluster, name) for name in ("wal_level", "max_replication_slots")]
-    wal_level, capacity = (read_setting_query_result(cluster.config.parent, query) for query in queries)
+    wal_level, capacity = query_settings(cluster, ["wal_level", "max_replication_slots"]).values()
     user_slots = states.keys() - copies
     usable = {
         name: files

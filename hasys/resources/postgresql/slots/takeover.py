@@ -16,11 +16,7 @@ import anyio
 
 from hasys.model.errors import HasysError
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.local_instance_discovery import (
-    PostgresCluster,
-    read_setting_query_result,
-    start_setting_query,
-)
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, query_setting
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.slots import files
 from hasys.resources.postgresql.slots.inventory import SlotInventory, WalGap, read_inventory, write_inventory
@@ -61,9 +57,7 @@ async def install_staged_slots(context: ReplicaContext) -> None:
 async def can_restart(cluster: PostgresCluster, session: Session) -> bool:
     """Return whether the configuration files of a running server are free of errors that would prevent a start."""
     try:
-        await cluster.threads.run(
-            lambda: read_setting_query_result(cluster.config.parent, start_setting_query(cluster, "port"))
-        )
+        await cluster.threads.run(lambda: query_setting(cluster, "port"))
         return not await session.query_value(_HAS_ACCESS_RULE_ERROR_QUERY)
     except HasysError:
         return False

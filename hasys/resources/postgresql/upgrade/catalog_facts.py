@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from dataclasses import dataclass
 from typing import Any
-
-import anyio
 
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import TemporaryError
@@ -15,6 +12,7 @@ from hasys.resources.postgresql import remote_primary_queries
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.sql_session import Session
+from hasys.util import async_commands, commands
 
 QUERY_TIMEOUT_SECONDS = remote_primary_queries.SIZE_TIMEOUT_SECONDS
 _INSTANCE_QUERY = """
@@ -118,13 +116,13 @@ async def run_client(context: ReplicaContext, host: str, program: str, *args: st
     environment |= {"PGDATABASE": database} if database else {}
     environment["PGOPTIONS"] += " -c synchronous_commit=local"
     argv = [*await cluster.threads.run(cluster.command, program), "--no-password", *args]
-    result = await anyio.run_process(argv, stdin=subprocess.DEVNULL, env=environment, cwd="/", check=False)
-    if result.returncode:
-        output = " ".join(result.stderr.decode("utf-8", "replace").split())[-300:]
+    result = await async_commands.run(argv, timeout=commands.NO_TIMEOUT, check=False, environment=environment, cwd="/")
+    if result.status:
+        output = " ".join(result.stderr.split())[-300:]
         raise TemporaryError(
             msg("major_upgrade.client_failed", "{program} failed: {output}", program=program, output=output)
         )
-    return result.stdout.decode("utf-8", "replace")
+    return result.stdout
 
 
 async def _query(context: ReplicaContext, host: str, database: str, sql: str) -> Any:

@@ -6,7 +6,6 @@ import logging
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from subprocess import SubprocessError
 
 from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
@@ -84,5 +83,5 @@ def _make_startable(writer: QuarantineWriter, state: UpgradeMarker, location: Pa
             data_directories.ensure_private_dir(directory, old.user)
         moved = replace(old, version=state.new.version, bin_dir=find_bin_dir(state.new.version), data=location / "data")
         data_copy_for_admin_inspection.make_standalone(moved, location, None, state.new.data)
-    except (OSError, SubprocessError, PermanentError) as e:
+    except (OSError, PermanentError) as e:
         log.warning("%s has the data of %s, but is not ready to be started: %s", location, state.new.name, e)

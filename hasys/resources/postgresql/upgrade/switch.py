@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from subprocess import SubprocessError
 
 import anyio
 
@@ -76,7 +75,7 @@ class VersionSwitch:
             self.system = upgrade.system
             await self._commit(upgrade)
             self._is_committed = True
-        except (OSError, SubprocessError) as e:
+        except OSError as e:
             raise TemporaryError(concat(old.data, ": ", e)) from None
         finally:
             if not self._is_committed:

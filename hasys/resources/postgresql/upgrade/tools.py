@@ -13,6 +13,7 @@ from pathlib import Path
 import anyio
 
 from hasys.model.coded_messages import msg, program_output
+from hasys.model.output_decoding import decode_output
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec
@@ -150,4 +151,4 @@ def _create_workspace(cluster: PostgresCluster) -> None:
 def _read_tail(file: Path, offset: int) -> str:
     with open(os.open(file, os.O_RDONLY | os.O_NOFOLLOW), "rb") as reader:
         reader.seek(max(offset, reader.seek(0, os.SEEK_END) - MAX_OUTPUT_BYTES))
-        return reader.read().decode("utf-8", "replace")
+        return decode_output(reader.read())

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="nee
 
 ADDRESS = "10.9.0.7"
 SYSTEMCTL = f"""#!/bin/sh
-[ "$1" = start ] || exec echo ActiveState=inactive
+[ "$2" = start ] || exec echo ActiveState=inactive
 ip address del {ADDRESS}/24 dev public
 ip -o address show dev lo >"$0.loopback"
 sleep 0.02  # The kernel records the creation time in hundredths of a second.

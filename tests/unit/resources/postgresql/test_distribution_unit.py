@@ -8,10 +8,16 @@ from typing import Any
 
 import pytest
 
+from hasys.model.unit_status import parse_units
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import distribution_unit
-from hasys.resources.postgresql.distribution_unit import ServerUnit, parse_unit
+from hasys.resources.postgresql.distribution_unit import ServerUnit
 from hasys.resources.postgresql.pre_adoption_checks import check_unit_options
+from hasys.util import systemd
+
+
+def parse_unit(output: str) -> ServerUnit | None:
+    return distribution_unit.parse_unit(*parse_units(output))
 
 
 def _show(command: str, environment: str = "", files: str = "", name: str = "db.service") -> str:
@@ -86,8 +92,8 @@ def test_only_the_units_of_one_directory_are_disabled_and_restored(
     (tmp_path / "link").symlink_to("data")
     monkeypatch.setattr(distribution_unit, "_systemctl", systemctl)
     monkeypatch.setattr(distribution_unit, "PACKAGE_UNIT_DIRS", ())
-    for constant in ("ADMIN_UNIT_DIR", "RUNTIME_UNIT_DIR"):
-        monkeypatch.setattr(distribution_unit, constant, tmp_path)
+    for constant in ("UNIT_DIR", "RUNTIME_DIR"):
+        monkeypatch.setattr(systemd, constant, tmp_path)
     for directory in (tmp_path / "link", tmp_path / "link", tmp_path / "data2"):
         distribution_unit.disable(directory, distribution_unit.find_units(directory))
     assert len(reloads) == 2, "a unit that is already disabled costs no reload"
