@@ -1,5 +1,7 @@
 """The names of the requests that ``hasys postgresql backup`` sends to the agents, and messages of both."""
 
+from typing import NotRequired, TypedDict
+
 from hasys.model.coded_messages import msg
 
 PREPARE = "backup-prepare"
@@ -16,6 +18,24 @@ REPLACE = "replace"
 """The argument that allows hasys to replace the user's own archiving."""
 TAKE_OVER = "take-over"
 """The argument that makes a copy of a database the owner of its original's stanza."""
+
+
+class StanzaLocation(TypedDict):
+    """The fields of ``spec.backup`` that select a stanza."""
+
+    stanza: str
+    repository: str
+    config: str
+
+
+class StanzaFacts(TypedDict):
+    """What the primary has found out about a stanza."""
+
+    needs_restart: bool
+    is_foreign: bool
+    backups: int
+    has_other_writer: NotRequired[bool]
+    is_copy: NotRequired[bool]
 
 
 def copy_message(group: str, stanza: str) -> str:

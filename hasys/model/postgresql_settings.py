@@ -6,6 +6,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import astuple, dataclass
 from enum import StrEnum
+from typing import NamedTuple
 
 MAX_PAGE_CHARS = 4000
 """The output of a request is cut at 4 KiB."""
@@ -34,6 +35,13 @@ class Setting:
     """The value in effect, if the configured one needs a restart."""
     reason: str = ""
     """The reason why hasys overrides the parameter."""
+
+
+class SettingsPage(NamedTuple):
+    """Consecutive settings, in the order of their names."""
+
+    settings: Sequence[Setting]
+    has_more: bool = False
 
 
 def encode_page(settings: Sequence[Setting]) -> str:

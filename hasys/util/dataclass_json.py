@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import MISSING, fields, is_dataclass
 from functools import cache
 from types import NoneType, UnionType
-from typing import Any, Union, get_args, get_origin, get_type_hints
+from typing import Any, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from hasys.model.coded_messages import encode_codes, restore_codes
 from hasys.model.errors import HasysError
@@ -68,9 +68,11 @@ def _strings_outside_nested_dataclasses(member: object) -> list[str]:
 
 
 @cache
-def _field_specs(cls: type) -> tuple[tuple[str, Any, bool], ...]:
+def _field_specs(cls: Any) -> tuple[tuple[str, Any, bool], ...]:
     """Return the name and the type of each field, and whether it is optional."""
     hints = get_type_hints(cls)
+    if is_typeddict(cls):
+        return tuple((name, hint, name in cls.__optional_keys__) for name, hint in hints.items())
     return tuple((f.name, hints[f.name], (f.default, f.default_factory) != (MISSING, MISSING)) for f in fields(cls))
 
 
@@ -78,10 +80,10 @@ def _decode_value(hint: Any, raw: Any, path: str, codes: str = "") -> Any:
     origin, args = get_origin(hint), get_args(hint)
     if origin in (Union, UnionType):
         return _decode_union(args, raw, path, codes)
-    if is_dataclass(hint) and isinstance(raw, dict):
+    if (is_dataclass(hint) or is_typeddict(hint)) and isinstance(raw, dict):
         return _decode_dataclass(hint, raw, path)
-    if origin is tuple and isinstance(raw, list):
-        return tuple(_decode_value(args[0], item, f"{path}[{i}]", codes) for i, item in enumerate(raw))
+    if origin in (tuple, list) and isinstance(raw, list):
+        return origin(_decode_value(args[0], item, f"{path}[{i}]", codes) for i, item in enumerate(raw))
     if origin is Mapping and isinstance(raw, dict):
         return {key: _decode_value(args[1], item, f"{path}.{key}", codes) for key, item in raw.items()}
     if hint is float and type(raw) is int:

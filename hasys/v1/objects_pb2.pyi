@@ -6653,6 +6653,7 @@ class OperationSpec(_message.Message):
     CANCELS_FIELD_NUMBER: _builtins.int
     AUTHOR_FIELD_NUMBER: _builtins.int
     INTERNAL_FIELD_NUMBER: _builtins.int
+    WANTS_REPLY_FIELD_NUMBER: _builtins.int
     type: Global___OperationSpec.Type.ValueType
     group: _builtins.str
     node: _builtins.str
@@ -6677,6 +6678,8 @@ class OperationSpec(_message.Message):
     """For Run: the command is one step of a hasys command, which reports the result itself. For Cancel: no person has
     requested it, so the cancelled operation ends with a warning.
     """
+    wants_reply: _builtins.bool
+    """For Run: the client reads `reply` in the result. For hasys's own commands."""
     @_builtins.property
     def command(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """For Run."""
@@ -6731,10 +6734,11 @@ class OperationSpec(_message.Message):
         cancels: _builtins.str = ...,
         author: Global___Author | None = ...,
         internal: _builtins.bool = ...,
+        wants_reply: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["at", b"at", "author", b"author", "fencing", b"fencing", "lasts", b"lasts", "timeout", b"timeout", "until", b"until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accept_mixture", b"accept_mixture", "actor", b"actor", "at", b"at", "author", b"author", "by", b"by", "cancels", b"cancels", "command", b"command", "fencing", b"fencing", "force", b"force", "group", b"group", "internal", b"internal", "lasts", b"lasts", "node", b"node", "reason", b"reason", "role", b"role", "step", b"step", "timeout", b"timeout", "type", b"type", "until", b"until", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accept_loss", b"accept_loss", "accept_mixture", b"accept_mixture", "actor", b"actor", "at", b"at", "author", b"author", "by", b"by", "cancels", b"cancels", "command", b"command", "fencing", b"fencing", "force", b"force", "group", b"group", "internal", b"internal", "lasts", b"lasts", "node", b"node", "reason", b"reason", "role", b"role", "step", b"step", "timeout", b"timeout", "type", b"type", "until", b"until", "user", b"user", "wants_reply", b"wants_reply"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -6837,6 +6841,7 @@ class RunResult(_message.Message):
     EXIT_CODE_FIELD_NUMBER: _builtins.int
     EXITED_FIELD_NUMBER: _builtins.int
     OUTPUT_FIELD_NUMBER: _builtins.int
+    REPLY_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     outcome: _builtins.str
     """A readable summary, such as "exit status 0"."""
@@ -6846,6 +6851,10 @@ class RunResult(_message.Message):
     """`exit_code` is valid."""
     output: _builtins.str
     """The end of the output, at most 4 KiB."""
+    reply: _builtins.str
+    """The node's answer to one of hasys's own commands, in an internal format of at most 64 KiB. A large one is removed
+    after 64 further operations. Only administrators can read it.
+    """
     codes: _builtins.str
     """For translation. See the option `prose`."""
     def __init__(
@@ -6855,11 +6864,12 @@ class RunResult(_message.Message):
         exit_code: _builtins.int = ...,
         exited: _builtins.bool = ...,
         output: _builtins.str = ...,
+        reply: _builtins.str = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "exit_code", b"exit_code", "exited", b"exited", "outcome", b"outcome", "output", b"output"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "exit_code", b"exit_code", "exited", b"exited", "outcome", b"outcome", "output", b"output", "reply", b"reply"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.operation_validation import FROM_BACKUP_OPTION
-from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.node_steps import group_steps
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import run_operation
+from hasys.workflows.node_calls import CallError, call_step
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -28,27 +27,28 @@ async def run_drill(
     Raise ``Refused`` if the drill did not start or did not finish.
     """
     group = (await cluster.get("Group", groups[0])).group
-    argv = ["hasys", "drill", *dict.fromkeys(groups)]
     if from_backup:  # An agent of an earlier version would run the command as a program.
         level = max(obj.cluster.status.level for obj in (await cluster.list("Cluster")).objects)
         if level < cluster_level.POSTGRESQL_OPERATIONS:
             feature = msg("feature.backup_drill", "a drill from a backup")
             raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.POSTGRESQL_OPERATIONS))
-        argv.append(FROM_BACKUP_OPTION)
-    spec = pb.OperationSpec(
-        type=pb.OperationSpec.Run, node=node or _default_drill_node(group), command=argv, reason=reason
-    )
-    spec.timeout.FromNanoseconds(round(limit * 1e9))
-    operation = await run_operation(cluster, spec, limit + TIMEOUT_MARGIN_SECONDS)
-    report = (await cluster.get("Group", groups[0])).group.status.drill
-    names = ", ".join(groups)
-    cause = get_prose(operation.status.run, "outcome") or get_prose(operation.status, "message")
-    if not operation.status.run.exited:
-        raise Refused(
-            msg(
-                "drill_workflow.inconclusive", "the drill of {names} is inconclusive: {cause}", names=names, cause=cause
-            )
+    call, names, cause = group_steps.drill([*dict.fromkeys(groups)], from_backup), ", ".join(groups), ""
+    try:
+        await call_step(
+            cluster, node or _default_drill_node(group), call, reason, timeout=limit, margin=TIMEOUT_MARGIN_SECONDS
         )
+    except CallError as error:
+        cause = error.reason
+        if not error.has_ended:
+            raise Refused(
+                msg(
+                    "drill_workflow.inconclusive",
+                    "the drill of {names} is inconclusive: {cause}",
+                    names=names,
+                    cause=cause,
+                )
+            ) from None
+    report = (await cluster.get("Group", groups[0])).group.status.drill
     if report == group.status.drill:  # The report is unchanged, so the drill never started.
         raise Refused(
             msg("drill_workflow.not_started", "the drill of {names} did not start: {cause}", names=names, cause=cause)

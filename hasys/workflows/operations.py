@@ -42,6 +42,10 @@ _OPERATION_NAMES = {
 }
 
 
+class OperationFailed(Refused):
+    """A stored operation has failed. The message is the leader's reason."""
+
+
 def operation_name(operation_type: str) -> str:
     """Return the name of an operation type, spelled like its command."""
     return _OPERATION_NAMES.get(operation_type, operation_type.lower())
@@ -145,6 +149,13 @@ async def run_operation(
                 name=name,
             )
         ) from None
+
+
+async def run_operation_or_raise(cluster: Client, spec: pb.OperationSpec, timeout: float) -> None:
+    """Like :func:`run_operation`, but raise :class:`OperationFailed` unless the operation succeeds."""
+    status = (await run_operation(cluster, spec, timeout)).status
+    if status.state != "Succeeded":
+        raise OperationFailed(get_prose(status, "message"))
 
 
 async def _describe_blocker(cluster: Client, group: str) -> str:

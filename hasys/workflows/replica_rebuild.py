@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.node_steps import group_steps
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused, TimedOut
 from hasys.model.replica_rebuild import RebuildRequest, no_other_primary_message
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
+from hasys.workflows.node_calls import CallError, call_step
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -118,20 +118,17 @@ def _state_of(resource: Replicated, node: str) -> str:
 
 async def run_rebuild(cluster: Client, plan: RebuildPlan, timeout: float) -> None:
     """Have the node rebuild its replicas, and wait until they are complete. Raises ``Refused`` or ``TimedOut``."""
-    spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=plan.node, command=plan.request.to_command())
-    spec.timeout.FromMilliseconds(round(timeout * 1000))
-    status = (await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)).status
-    if status.state == "Succeeded":
-        return
-    reason = get_prose(status.run, "outcome") or get_prose(status, "message")
-    if not status.run.exited:
-        raise TimedOut(reason)
-    raise Refused(
-        msg(
-            "replica_rebuild.failed",
-            "cannot rebuild the replica of {group} on {node}: {reason}",
-            group=plan.request.group,
-            node=plan.node,
-            reason=reason,
-        )
-    )
+    try:
+        await call_step(cluster, plan.node, group_steps.rebuild(plan.request), timeout=timeout)
+    except CallError as error:
+        if not error.has_ended:
+            raise TimedOut(error.reason) from None
+        raise Refused(
+            msg(
+                "replica_rebuild.failed",
+                "cannot rebuild the replica of {group} on {node}: {reason}",
+                group=plan.request.group,
+                node=plan.node,
+                reason=error.reason,
+            )
+        ) from None

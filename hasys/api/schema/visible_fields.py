@@ -54,12 +54,12 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "Operation": Fields("metadata spec status"),
     "OperationSpec": Fields(  # The only visible operation that has a command is a drill.
         "type group node step reason role force actor command timeout accept_loss accept_mixture at until lasts "
-        "cancels internal",
+        "cancels internal wants_reply",
         all_groups="author", administrators="user by fencing",
     ),
     "Author": Fields(all_groups="role name certificate person directory_groups"),
     "OperationStatus": Fields("state message started finished duration epoch run"),
-    "RunResult": Fields("outcome exit_code exited output"),  # of a drill of visible groups
+    "RunResult": Fields("outcome exit_code exited output", administrators="reply"),  # of a drill of visible groups
     "Node": Fields("metadata spec status"),
     "NodeSpec": Fields("role addresses api_port raft_port lease_port drained site copies"),
     "NodeStatus": Fields(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import secrets
-import shlex
 from collections.abc import Sequence
 
 import click
@@ -24,7 +23,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.module_node_commands import run_on_node
+from hasys.workflows.node_calls import run_on_node
 from hasys.workflows.protection import adoption as workflow
 
 
@@ -104,7 +103,7 @@ def _inspect(product: str, node: str, config: str, unit: str) -> AdoptionPlan:
         return {member.metadata.name: tuple(member.spec.addresses) for member in selected}
 
     def run_on(member: str, command: Sequence[str]) -> tuple[int, str]:
-        result = run_with_client(lambda cluster: run_on_node(cluster, member, shlex.join(command)))
+        result = run_with_client(lambda cluster: run_on_node(cluster, member, list(command)))
         return result.exit_code, result.output
 
     inspection = Inspection(node, addresses(of_witnesses=False), addresses(of_witnesses=True), run_on, config, unit)

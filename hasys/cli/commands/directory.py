@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from hasys.api.schema.json_output import replica_json
+from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
@@ -25,7 +26,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
-from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.node_calls import CallError, call_step
 
 COLUMNS = ("DIRECTORY", "NODE", "REPLICA", "SINCE", "REMAINING", "RATE", "TIME LEFT", "REASON")
 TIMEOUT_MARGIN_SECONDS = 10.0
@@ -115,9 +116,7 @@ def compare(name: str, timeout: float) -> None:
     set and repaired, and the command exits with status 1.
     """
 
-    async def run_comparison(cluster: ClusterClient) -> pb.Operation:
-        from hasys.workflows.operations import run_operation
-
+    async def run_comparison(cluster: ClusterClient) -> str:
         group, resource_view = _find_directories(await cluster.status(), name)[0]
         if resource_view.state != "Running":
             raise Refused(
@@ -129,18 +128,13 @@ def compare(name: str, timeout: float) -> None:
                     state=resource_view.state,
                 )
             )
-        argv = ["hasys", "directory", "compare", group.name]
-        spec = pb.OperationSpec(
-            type=pb.OperationSpec.Run, node=resource_view.node, command=argv, reason=f"hasys directory compare {name}"
-        )
-        spec.timeout.FromSeconds(int(timeout))
-        return await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)
+        call, reason = group_steps.compare_directories(group.name), f"hasys directory compare {name}"
+        try:
+            return await call_step(cluster, resource_view.node, call, reason, timeout=timeout)
+        except CallError as error:
+            raise Refused(error.reason) from None
 
-    operation = run_with_client(run_comparison)
-    output = operation.status.run.output.strip()
-    if operation.status.state == "Failed" or operation.status.run.exit_code:
-        raise Refused(output or get_prose(operation.status, "message"))
-    print_message(output)
+    print_message(run_with_client(run_comparison))
 
 
 def _find_directories(status: api.StatusResponse, name: str) -> Sequence[tuple[api.GroupView, api.ResourceView]]:

@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import click
 
+from hasys.api.schema.node_steps import service_steps
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
@@ -88,7 +89,7 @@ def protect(
     if not yes:
         proposal.confirm(default=True)
     _apply(plan, check.protection, timeout)
-    run_with_client(lambda cluster: steps.run_on_nodes(cluster, selected, "manager-start"))
+    run_with_client(lambda cluster: steps.run_on_nodes(cluster, selected, service_steps.manager_start()))
     report_redundancy(group)
     _print_addresses(check.protection)
 
@@ -115,7 +116,9 @@ def _apply(plan: workflow.ProtectPlan, protection: ManagerProtection, timeout: f
     """Create the group. After a failure, the manager runs as before, and the other nodes are cleaned up."""
 
     def create_group() -> None:
-        run_with_client(lambda cluster: steps.run_on_nodes(cluster, plan.nodes, "manager-install", protection))
+        run_with_client(
+            lambda cluster: steps.run_on_nodes(cluster, plan.nodes, service_steps.manager_install(protection))
+        )
         run_with_client(
             lambda cluster: workflow.execute_protect(cluster, plan, timeout, inspection.is_listening, print_message)
         )
@@ -125,7 +128,9 @@ def _apply(plan: workflow.ProtectPlan, protection: ManagerProtection, timeout: f
     except Refused:
         with suppress(HasysError):  # The first error is the one to report.
             if not run_with_client(steps.find_manager_group):
-                run_with_client(lambda cluster: steps.run_on_nodes(cluster, plan.nodes[1:], "manager-remove"))
+                run_with_client(
+                    lambda cluster: steps.run_on_nodes(cluster, plan.nodes[1:], service_steps.manager_remove())
+                )
         raise
 
 

@@ -21,7 +21,7 @@ from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.model.log_format import escape_to_one_line
 from hasys.ocf.secrets import is_secret_name
 from hasys.v1 import api_pb2 as api
-from hasys.workflows.service_steps import reachable_servers
+from hasys.workflows.node_calls import reachable_servers
 
 DEFAULT_PROVIDER = "heartbeat"
 """The provider of the agents in the package resource-agents."""

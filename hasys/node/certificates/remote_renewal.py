@@ -15,22 +15,22 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from hasys.api.client import Client
+from hasys.api.schema.node_steps import job_steps
 from hasys.config import NodeConfig
-from hasys.model import node_jobs
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node.certificates.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
 from hasys.util.files import PUBLIC_MODE, replace_file
-from hasys.workflows.job_steps import run_job_step
+from hasys.workflows.node_calls import call_step
 
 _REASON = "hasys cert renew"
 
 
 async def renew_member_certificate(client: Client, node: str, authority: CertificateAuthority) -> datetime.datetime:
     """Give a running member a new certificate for its present key, and return the expiry time. Raises ``Refused``."""
-    report = await run_job_step(client, node, node_jobs.CERTIFICATE, "none", reason=_REASON)
+    report = await call_step(client, node, job_steps.certificate(job_steps.NO_JOB, []), _REASON)
     new = authority.extend(_decode(report.output, node, authority.issued.certificate))
-    await run_job_step(client, node, node_jobs.CERTIFICATE, "none", [_encode(new)], reason=_REASON)
+    await call_step(client, node, job_steps.certificate(job_steps.NO_JOB, [_encode(new)]), _REASON)
     return new.not_valid_after_utc
 
 

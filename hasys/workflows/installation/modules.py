@@ -20,16 +20,15 @@ from hasys.modules.site_addresses import add_site_addresses
 from hasys.util.cancellation import finish_despite_cancellation
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import preflight, rollback, upgrade
+from hasys.workflows.installation.rollback import PREPARE_TIMEOUT_SECONDS as PREPARE_TIMEOUT_SECONDS
 from hasys.workflows.installation.upgrade import SITE_ADDRESS_KEY as SITE_ADDRESS_KEY
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.manifests.warnings import find_warnings
-from hasys.workflows.module_node_commands import PREPARE_TIMEOUT_SECONDS as PREPARE_TIMEOUT_SECONDS
-from hasys.workflows.module_node_commands import READY_TIMEOUT_SECONDS as READY_TIMEOUT_SECONDS
-from hasys.workflows.module_node_commands import run_group_operation, run_on_node
+from hasys.workflows.node_calls import reachable_servers, run_on_node
+from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
-from hasys.workflows.service_steps import reachable_servers
 from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command
 from hasys.workflows.volumes import module_volume_setup
 from hasys.workflows.wait import wait_until_running
@@ -37,6 +36,8 @@ from hasys.workflows.wait import wait_until_running
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
+READY_TIMEOUT_SECONDS = 60
+"""The timeout for each readiness command on a server. Such a command may have to start a daemon."""
 
 _ADDRESS_FREE_COMMAND = (
     "bash", "-c",
@@ -394,7 +395,7 @@ async def _wait_until_released(cluster: Client, paths: Sequence[str], nodes: Col
     for path in paths:
         for node in await reachable_servers(cluster):
             if node in nodes:
-                await run_on_node(cluster, node, shlex.join([*_WAIT_UNTIL_WRITABLE_COMMAND, path]))
+                await run_on_node(cluster, node, [*_WAIT_UNTIL_WRITABLE_COMMAND, path])
 
 
 @asynccontextmanager
@@ -403,11 +404,11 @@ async def _stopped(cluster: Client, group: str, node: str, timeout: float) -> As
     # A timed stop could end on another node, whose files would then become those of a new directory.
     async with track_command(cluster, group, "hasys module upgrade", f"hasys start {group} --to {node}"):
         try:
-            await run_group_operation(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop, group=group), timeout)
+            await run_operation_or_raise(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop, group=group), timeout)
             yield
         finally:
             start = pb.OperationSpec(type=pb.OperationSpec.Start, group=group, node=node)
-            await finish_despite_cancellation(run_group_operation(cluster, start, timeout))
+            await finish_despite_cancellation(run_operation_or_raise(cluster, start, timeout))
 
 
 async def _recover(

@@ -15,7 +15,7 @@ from hasys.modules import templates
 from hasys.modules.definition import Listener, Module, is_condition_met
 from hasys.modules.parameter_types import FALSE_WORDS
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.module_node_commands import run_on_node
+from hasys.workflows.node_calls import run_on_node
 from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
 
 if TYPE_CHECKING:
@@ -28,10 +28,9 @@ _CONFIG_DIRECTORY_SUFFIX = "config-folder"
 _UNSUPPORTED_FILE_SYSTEMS = ("overlayfs", "nfs", "tmpfs", "squashfs")
 _SOCKET_ADDRESSES_SCRIPT = """ss -Hltn "sport = :$0" | awk '{ sub(/:[0-9]+$/, "", $4); print $4 }'"""
 _FIND_ADDRESS_SCRIPT = (
-    'grep -rnIswF --exclude-dir=.hasys "$@" | grep -vE "^[^:]*:[0-9]+:[[:space:]]*[#;]" | cut -d: -f1,2'
+    'grep -rnIswF --exclude-dir=.hasys "$@" | grep -vE "^[^:]*:[0-9]+:[[:space:]]*[#;]" | cut -d: -f1,2 | sed -n 1,3p'
 )
-"""Prints the file and number of each matching line that is not a comment. The text itself may contain a secret."""
-_MAX_LISTED_LINES = 3
+"""Prints the file and number of the first matching lines that are not comments. Their text may contain a secret."""
 
 
 def config_directories(values: Mapping[str, str]) -> list[str]:
@@ -69,7 +68,7 @@ async def find_config_obstacle(cluster: Client, directories: Sequence[str], node
     """Return why the configuration directories must stay local, or "". Raises :class:`Refused` if one is missing."""
     for node in nodes:
         for directory in directories:
-            result = await run_on_node(cluster, node, shlex.join(["stat", "-f", "-c", "%T", f"{directory}/."]))
+            result = await run_on_node(cluster, node, ["stat", "-f", "-c", "%T", f"{directory}/."])
             if result.exit_code:
                 raise Refused(
                     msg(
@@ -100,14 +99,14 @@ async def find_node_specific_config(cluster: Client, directories: Sequence[str],
     if not addresses or not directories:
         return []
     patterns = [argument for address in addresses for argument in ("-e", address)]
-    command = shlex.join(["sh", "-c", _FIND_ADDRESS_SCRIPT, "find", *patterns, *directories])
+    command = ["sh", "-c", _FIND_ADDRESS_SCRIPT, "find", *patterns, *directories]
     lines = (await run_on_node(cluster, source, command)).output.splitlines()
     warning = msg(
         "module_install.node_specific_config",
         "the configuration names an address of {node} ({lines}), and every server will use the same files; if a line "
         "must differ between servers, move it to its own file and add --set config-exclude=FILE",
         node=source,
-        lines=", ".join(lines[:_MAX_LISTED_LINES]),
+        lines=", ".join(lines),
     )
     return [warning] if lines else []
 
@@ -124,7 +123,7 @@ async def check_listeners(
             if not is_condition_met(listener.when, values):
                 continue
             argv = listener.addresses or ("sh", "-c", _SOCKET_ADDRESSES_SCRIPT, listener.port)
-            result = await run_on_node(cluster, node, templates.render_command(definition, argv, values))
+            result = await run_on_node(cluster, node, shlex.split(templates.render_command(definition, argv, values)))
             lines = list(dict.fromkeys(filter(None, map(str.strip, result.output.splitlines()))))
             hosts = [line for line in lines if not line.startswith("/")]
             if not result.exit_code and not may_accept_clients(hosts, address):

@@ -17,14 +17,16 @@ from hasys.util import dataclass_json
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.upgrade import directory_paths
 from hasys.workflows.manifests.apply import delete_objects
-from hasys.workflows.module_node_commands import PREPARE_TIMEOUT_SECONDS, run_group_operation, run_on_node
+from hasys.workflows.node_calls import reachable_servers, run_on_node
+from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.protection.replica_metadata_removal import remove_replica_metadata
-from hasys.workflows.service_steps import reachable_servers
 from hasys.workflows.tracking import TrackedCommand, wait_for_abandoned_steps
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
+PREPARE_TIMEOUT_SECONDS = 600
+"""The timeout for each preparation command before the first apply. A database must flush its data before it stops."""
 
 SERVICE_KINDS = ("SystemdUnit", "Application", "Database", "PostgreSQL", "OcfResource")
 """The kinds of resource that run the service itself."""
@@ -93,7 +95,7 @@ async def plan_undo(
     for node in nodes:
         for test, undo, _ in sorted(rules, key=lambda rule: rule[2]):
             rendered_test = templates.render_command(definition, test, values)
-            if not test or not (await run_on_node(cluster, node, rendered_test)).exit_code:
+            if not test or not (await run_on_node(cluster, node, shlex.split(rendered_test))).exit_code:
                 commands[node] += (templates.render_command(definition, undo, values),)
     units = tuple(obj.systemd_unit.spec.unit for obj in objects if obj.HasField("systemd_unit"))
     handback = Handback(values["group"], nodes[0], tuple(nodes), units, tuple(sorted(directory_paths(objects))))
@@ -121,7 +123,7 @@ async def give_back(cluster: Client, undo: Undo, tracked: TrackedCommand) -> tup
         await _with_current_holder(cluster, undo, stored)  # Without a holder, the group must not be stopped.
         if not stored.status.assignment.stopped and not stored.metadata.HasField("deleting"):
             stop = pb.OperationSpec(type=pb.OperationSpec.Stop, group=group)
-            await run_group_operation(cluster, stop, PREPARE_TIMEOUT_SECONDS)
+            await run_operation_or_raise(cluster, stop, PREPARE_TIMEOUT_SECONDS)
         undo = replace(
             await _with_current_holder(cluster, undo, await find_group(cluster, group) or stored), had_group=True
         )
@@ -194,7 +196,7 @@ async def _run_all(cluster: Client, node: str, commands: Sequence[str]) -> list[
     failed = []
     for index, command in enumerate(commands):
         try:
-            if (await run_on_node(cluster, node, command, PREPARE_TIMEOUT_SECONDS)).exit_code:
+            if (await run_on_node(cluster, node, shlex.split(command), PREPARE_TIMEOUT_SECONDS)).exit_code:
                 failed.append(command)
         except HasysError:
             failed += commands[index:]

@@ -19,7 +19,7 @@ from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifests.apply import fetch_stored_objects
-from hasys.workflows.service_steps import reachable_servers
+from hasys.workflows.node_calls import reachable_servers
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

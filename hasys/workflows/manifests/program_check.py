@@ -14,7 +14,7 @@ from hasys.api.schema.render import manifest_of
 from hasys.model.coded_messages import msg
 from hasys.model.protected_paths import is_within
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.service_steps import reachable_servers
+from hasys.workflows.node_calls import reachable_servers
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.field_rules import fill_defaults
+from hasys.api.schema.node_steps import postgresql_steps
 from hasys.api.schema.postgresql_stanzas import stanza_key
 from hasys.model import cluster_level
 from hasys.model import postgresql_backup_actions as actions
@@ -15,15 +15,14 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused, TimedOut
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.postgresql.lookup import Database, find_database
-from hasys.workflows.postgresql.requests import request_on_node
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
 
 DEFAULT_KEEP_FULL = 2
 """The number of full backups to keep in a new repository that has no configuration file."""
-CHECK_TIMEOUT_SECONDS = 300.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,11 +60,9 @@ async def set_up_backups(
     fill_defaults(spec)
     await cluster.apply([_with_backup(database, spec)], dry_run=True)
     view, location = await fetch_database_view(cluster, database), _location(spec)
-    arguments = [location, *([actions.REPLACE] if replace_archiving else [])]
     primary = _running_primary(name, view)
-    found = json.loads(
-        await request_on_node(cluster, database, primary, actions.PREPARE, *arguments, timeout=CHECK_TIMEOUT_SECONDS)
-    )
+    prepare = postgresql_steps.backup_prepare(*database.key, location, replace_archiving, take_over=False)
+    found = await call_step(cluster, primary, prepare)
     is_remembered = stanza_key(spec) in database.resource.spec.read_only_stanzas
     if read_only is None and location != _location(previous):
         read_only = is_remembered or _must_only_read(spec, found, database.level)
@@ -78,9 +75,7 @@ async def set_up_backups(
             warn(msg("postgresql_backup.node_not_checked", "{node} is down and was not checked", node=replica.node))
             continue
         try:
-            await request_on_node(
-                cluster, database, replica.node, actions.CHECK, location, timeout=CHECK_TIMEOUT_SECONDS
-            )
+            await call_step(cluster, replica.node, postgresql_steps.backup_check(*database.key, location))
         except (Refused, TimedOut) as e:
             if not force and location != _location(previous):
                 raise Refused(
@@ -98,13 +93,13 @@ async def set_up_backups(
         spec.keep_full = DEFAULT_KEEP_FULL
         change(spec)  # The administrator's value takes precedence.
     if found.get("is_copy") and read_only is False:
-        arguments.append(actions.TAKE_OVER)
-        await request_on_node(cluster, database, primary, actions.PREPARE, *arguments, timeout=CHECK_TIMEOUT_SECONDS)
+        prepare = postgresql_steps.backup_prepare(*database.key, location, replace_archiving, take_over=True)
+        await call_step(cluster, primary, prepare)
     await cluster.apply([_with_backup(await find_database(cluster, name), spec)])
     return SetupResult(spec, found["needs_restart"], found["is_foreign"])
 
 
-def _must_only_read(spec: pb.PostgreSQLBackup, found: Mapping[str, int], level: int) -> bool:
+def _must_only_read(spec: pb.PostgreSQLBackup, found: actions.StanzaFacts, level: int) -> bool:
     """Return ``readOnly`` for a newly chosen stanza. Raise ``Refused`` if only the administrator can know."""
     if found["is_foreign"]:  # pgBackRest rejects this database's WAL until a restore, which then needs the level.
         return level >= cluster_level.POSTGRESQL_COPIES
@@ -137,7 +132,9 @@ async def run_backup(cluster: Client, name: str, backup_type: str, timeout: floa
     database = await _find_database_with_backups(cluster, name)
     primary = _running_primary(name, await fetch_database_view(cluster, database))
     try:
-        return await request_on_node(cluster, database, primary, actions.RUN, backup_type, timeout=timeout)
+        return await call_step(
+            cluster, primary, postgresql_steps.backup_run(*database.key, backup_type), timeout=timeout
+        )
     except TimedOut:
         raise TimedOut(
             msg(
@@ -186,8 +183,8 @@ def _running_primary(name: str, view: api.DatabaseView) -> str:
     return view.primary
 
 
-def _location(spec: pb.PostgreSQLBackup) -> str:
-    return json.dumps({"stanza": spec.stanza, "repository": spec.repository, "config": spec.config})
+def _location(spec: pb.PostgreSQLBackup) -> actions.StanzaLocation:
+    return {"stanza": spec.stanza, "repository": spec.repository, "config": spec.config}
 
 
 def _with_backup(database: Database, spec: pb.PostgreSQLBackup | None) -> pb.Object:

@@ -29,6 +29,11 @@ class Database:
         """The replica record, which is empty before the first start."""
         return self.group.status.copies.get(self.resource.metadata.name, pb.Copies())
 
+    @property
+    def key(self) -> tuple[str, str]:
+        """The group and the name of the resource, which are the first arguments of its steps."""
+        return self.resource.metadata.group, self.resource.metadata.name
+
     def require_level(self, feature: str) -> None:
         """Raise ``Refused`` unless every member supports the ``hasys postgresql`` commands."""
         if self.level < cluster_level.POSTGRESQL_OPERATIONS:

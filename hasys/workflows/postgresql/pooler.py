@@ -7,13 +7,12 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import ref_of, wrap
-from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.pgbouncer_settings import find_settings_error, not_installed_message, render_check_file
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import run_operation
+from hasys.workflows.node_calls import run_on_node
 from hasys.workflows.postgresql.lookup import Database
 from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress, resolve_addresses
 from hasys.workflows.wait import wait_until_running
@@ -150,20 +149,8 @@ def _apply_options(spec: pb.PoolerSpec, options: PoolerOptions) -> None:
 
 async def _check_node(cluster: Client, node: str, settings: Mapping[str, str]) -> None:
     command = ["sh", "-c", _CHECK_SCRIPT, "hasys-check", render_check_file(settings)]
-    spec = pb.OperationSpec(
-        type=pb.OperationSpec.Run, internal=True, node=node, command=command, timeout=duration(CHECK_TIMEOUT_SECONDS)
-    )
-    status = (await run_operation(cluster, spec, 2 * CHECK_TIMEOUT_SECONDS)).status
-    if not status.run.exited:
-        raise Refused(
-            msg(
-                "new_service.check_failed",
-                "cannot check whether {node} is ready: {message}",
-                node=node,
-                message=get_prose(status, "message"),
-            )
-        )
-    if status.run.exit_code == _NOT_INSTALLED_STATUS:
+    result = await run_on_node(cluster, node, command, CHECK_TIMEOUT_SECONDS)
+    if result.exit_code == _NOT_INSTALLED_STATUS:
         raise Refused(concat(node, ": ", not_installed_message()))
-    if error := find_settings_error(status.run.output):
+    if error := find_settings_error(result.output):
         raise Refused(concat(node, ": ", error))

@@ -13,8 +13,10 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.node_steps import postgresql_steps
 from hasys.model.coded_messages import msg
 from hasys.model.errors import TimedOut
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.postgresql.settings import Servers
 
 if TYPE_CHECKING:
@@ -52,13 +54,15 @@ async def restart_pending(
     pending = {each: await servers.reload(each) for each in servers.select(node)}
     standbys, restarted = [each for each in pending if each != servers.primary], []
 
-    async def restart(each: str, *flags: str) -> None:
+    async def restart(each: str, *, wait_for_limits: bool = False) -> None:
         report(
             msg("postgresql_restart.primary", "restarting the primary on {node}", node=each)
             if each == servers.primary
             else msg("postgresql_restart.standby", "restarting the standby on {node}", node=each)
         )
-        await servers.request(each, "restart", *flags, timeout=timeout)
+        await call_step(
+            cluster, each, postgresql_steps.restart(*servers.database.key, wait_for_limits), timeout=timeout
+        )
         restarted.append(each)
         if not node:
             await _wait_until_recovered(cluster, name, servers, timeout)
@@ -70,7 +74,7 @@ async def restart_pending(
         await restart(servers.primary)
     for each in standbys:
         if pending[each].lowered:
-            await restart(each, "wait-for-limits")
+            await restart(each, wait_for_limits=True)
     if not node:
         servers.report_skipped(report)
     return restarted

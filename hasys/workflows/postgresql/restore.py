@@ -9,25 +9,18 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.node_steps import postgresql_steps
+from hasys.api.schema.node_steps.base import StepCall
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.placement_records import NodeState, Phase
-from hasys.model.postgresql_restore import (
-    CANCEL_ACTION,
-    COMMIT_ACTION,
-    PREPARE_ACTION,
-    WAIT_SECONDS,
-    RecoveryResult,
-    RecoveryTarget,
-)
-from hasys.util import dataclass_json
+from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import run_operation
+from hasys.workflows.node_calls import call_step
+from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.postgresql.backup import make_read_only
 from hasys.workflows.postgresql.lookup import Database, find_database
-from hasys.workflows.postgresql.requests import request_on_node
 from hasys.workflows.tracking import TrackedCommand, dismiss, track_command
 
 if TYPE_CHECKING:
@@ -55,11 +48,11 @@ class Restore:
 
     async def prepare(self, cluster: Client) -> RecoveryResult:
         """Have the node recover to the target beside the database. Raise ``HasysError`` if it cannot."""
-        return await self._request(cluster, PREPARE_ACTION)
+        return await self._request(cluster, postgresql_steps.restore_prepare(*self.database.key, self.target))
 
     async def discard(self, cluster: Client) -> None:
         """Have the node delete the prepared data."""
-        await request_on_node(cluster, self.database, self.node, CANCEL_ACTION, timeout=WAIT_SECONDS)
+        await call_step(cluster, self.node, postgresql_steps.restore_cancel(*self.database.key))
 
     async def install(self, cluster: Client, prepared: RecoveryResult) -> RecoveryResult:
         """Stop the group and start it with the prepared data. Raise ``HasysError`` with the way to continue.
@@ -87,7 +80,7 @@ class Restore:
         await self._run(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop))
         previous = (await self._reload(cluster)).record
         try:
-            result = await self._request(cluster, COMMIT_ACTION)
+            result = await self._request(cluster, postgresql_steps.restore_commit(*self.database.key, self.target))
             await self._check_still_complete(cluster, prepared, result)
         except Refused as error:
             await tracked.update(remedy=f"hasys start {self.group}")
@@ -151,23 +144,18 @@ class Restore:
 
     async def _run(self, cluster: Client, spec: pb.OperationSpec) -> None:
         spec.group, spec.reason = self.group, _REASON
-        status = (await run_operation(cluster, spec, OPERATION_TIMEOUT_SECONDS)).status
-        if status.state != "Succeeded":
-            raise Refused(get_prose(status, "message"))
+        await run_operation_or_raise(cluster, spec, OPERATION_TIMEOUT_SECONDS)
 
     async def _reload(self, cluster: Client) -> Database:
         return await find_database(cluster, f"{self.group}/{self.database.resource.metadata.name}")
 
-    async def _request(self, cluster: Client, action: str) -> RecoveryResult:
+    async def _request(self, cluster: Client, call: StepCall[RecoveryResult | None]) -> RecoveryResult:
         """Request a step until the node has finished it, and report its progress meanwhile."""
 
-        async def repeat() -> str:
-            argument, output = dataclass_json.encode(self.target).decode(), ""
-            while not output:
-                output = await request_on_node(
-                    cluster, self.database, self.node, action, argument, timeout=2 * WAIT_SECONDS
-                )
-            return output
+        async def repeat() -> RecoveryResult:
+            while True:
+                if result := await call_step(cluster, self.node, call):
+                    return result
 
         request = asyncio.create_task(repeat())
         try:
@@ -176,8 +164,7 @@ class Restore:
                     await self._check_progress(cluster)
         finally:
             request.cancel()
-        result: RecoveryResult = dataclass_json.decode(RecoveryResult, request.result().encode())
-        return result
+        return request.result()
 
     async def _check_progress(self, cluster: Client) -> None:
         if (await cluster.get("Node", self.node)).node.status.state == NodeState.LOST:

@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.node_steps import postgresql_steps
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
-from hasys.model.postgresql_settings import PendingRestart, Setting, decode_page
+from hasys.model.postgresql_settings import PendingRestart, Setting
 from hasys.model.unsafe_postgresql_settings import find_warnings
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.postgresql.lookup import Database, find_database
-from hasys.workflows.postgresql.requests import request_on_node
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -24,7 +25,7 @@ class Servers:
     """The servers of one database, as the cluster's status showed them at one moment."""
 
     def __init__(self, cluster: Client, database: Database, view: api.DatabaseView) -> None:
-        self._cluster, self.database, self.view = cluster, database, view
+        self.cluster, self.database, self.view = cluster, database, view
         self.group = database.group.metadata.name
         self.primary = next((replica.node for replica in view.replicas if replica.state == "Primary"), "")
         """The node of the running primary, or "" if there is none."""
@@ -82,18 +83,17 @@ class Servers:
         state = next(replica.state for replica in self.view.replicas if replica.node == node)
         return msg("postgresql_settings.not_running", "the replica on {node} is {state}", node=node, state=state)
 
-    async def request(self, node: str, action: str, *arguments: str, timeout: float = 60.0) -> str:
-        return await request_on_node(self._cluster, self.database, node, action, *arguments, timeout=timeout)
-
     async def reload(self, node: str) -> PendingRestart:
-        return PendingRestart.from_json(await self.request(node, "reload"))
+        return await call_step(self.cluster, node, postgresql_steps.reload(*self.database.key))
 
 
 async def list_settings(servers: Servers, node: str) -> list[Setting]:
     """Return the settings of the server on ``node``."""
-    settings, has_more = decode_page(await servers.request(node, "list-settings"))
+    settings: list[Setting] = []
+    has_more = True
     while has_more:
-        page, has_more = decode_page(await servers.request(node, "list-settings", settings[-1].name))
+        call = postgresql_steps.list_settings(*servers.database.key, after=settings[-1].name if settings else "")
+        page, has_more = await call_step(servers.cluster, node, call)
         settings += page
     return settings
 
@@ -112,8 +112,8 @@ async def change_settings(
                 group=servers.group,
             )
         )
-    arguments = [name if value is None else f"{name}={value}" for name, value in changes.items()]
-    await servers.request(target, "change-settings", "node" if node else "all", *arguments)
+    call = postgresql_steps.change_settings(*servers.database.key, changes, node_only=bool(node))
+    await call_step(servers.cluster, target, call)
     for warning in find_warnings({name: value for name, value in changes.items() if value is not None}, ()):
         report(msg("cli_member.warning", "warning: {message}", message=warning))
     await reload_servers(servers, node, report)

@@ -13,15 +13,14 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import MEMBER_KINDS, ref_of, unwrap
-from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.node_steps import postgresql_steps
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.major_upgrade_steps import ACTION, WAIT_SECONDS, Step, StepReport, StepRequest
-from hasys.util import dataclass_json
+from hasys.model.major_upgrade_steps import WAIT_SECONDS, Step, StepReport, StepRequest
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import run_operation
+from hasys.workflows.node_calls import call_step
+from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.postgresql.lookup import Database, find_database
-from hasys.workflows.postgresql.requests import request_on_node
 from hasys.workflows.progress import ProgressCallback
 from hasys.workflows.tracking import dismiss, find_interrupted, track_command
 
@@ -277,9 +276,7 @@ async def finish(cluster: Client, target: Target) -> list[str]:
 
 async def _run_group_operation(cluster: Client, target: Target, kind: pb.OperationSpec.Type.ValueType) -> None:
     spec = pb.OperationSpec(type=kind, group=target.group, reason="rollback of a major upgrade")
-    status = (await run_operation(cluster, spec, RESTART_TIMEOUT_SECONDS)).status
-    if status.state != "Succeeded":
-        raise Refused(get_prose(status, "message"))
+    await run_operation_or_raise(cluster, spec, RESTART_TIMEOUT_SECONDS)
 
 
 async def _run_on_nodes(
@@ -302,15 +299,14 @@ async def _run_on_nodes(
 async def _run_step(cluster: Client, target: Target, node: str, request: StepRequest) -> StepReport:
     """Run a step on a node, however long it takes. Raise ``Refused`` or ``TimedOut``."""
     while True:
-        arguments = (ACTION, *request.to_arguments())
-        response = request_on_node(cluster, target.database, node, *arguments, timeout=REQUEST_TIMEOUT_SECONDS)
-        output = await _unless_node_is_lost(cluster, node, response)
-        report: StepReport = dataclass_json.decode(StepReport, output.encode())
+        call = postgresql_steps.upgrade(*target.database.key, request)
+        response = call_step(cluster, node, call, timeout=REQUEST_TIMEOUT_SECONDS)
+        report = await _unless_node_is_lost(cluster, node, response)
         if report.is_finished:
             return report
 
 
-async def _unless_node_is_lost(cluster: Client, node: str, response: Awaitable[str]) -> str:
+async def _unless_node_is_lost(cluster: Client, node: str, response: Awaitable[StepReport]) -> StepReport:
     """Await a node's response. Raise ``Refused`` if the node stays lost, because its operation would only time out."""
     task, checks_while_lost = asyncio.ensure_future(response), 0
     try:

@@ -7,12 +7,16 @@ from dataclasses import replace
 from ipaddress import ip_address, ip_interface
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.node_steps import service_steps
+from hasys.api.schema.node_steps.base import StepCall
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck, ManagerProtection
-from hasys.model.service_protection import Findings
+from hasys.workflows.node_calls import (
+    call_step,
+    reachable_servers,
+)
 from hasys.workflows.protection.per_site_virtual_ips import VirtualAddress
-from hasys.workflows.service_steps import reachable_servers, run_service_step
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -38,7 +42,7 @@ async def check_nodes(cluster: Client, nodes: Iterable[str], request: ManagerChe
     obstacles: list[str] = []
     warnings: list[str] = []
     for node in nodes:
-        findings = await run_service_step(cluster, node, "manager-check", request, Findings)
+        findings = await call_step(cluster, node, service_steps.manager_check(request))
         obstacles += (concat("\n", node, ": ", line) for line in findings.obstacles)
         warnings += (concat(node, ": ", line) for line in findings.warnings)
     if obstacles:
@@ -47,9 +51,9 @@ async def check_nodes(cluster: Client, nodes: Iterable[str], request: ManagerChe
     return warnings
 
 
-async def run_on_nodes(cluster: Client, nodes: Iterable[str], step: str, argument: object = None) -> None:
+async def run_on_nodes(cluster: Client, nodes: Iterable[str], call: StepCall[None]) -> None:
     for node in nodes:
-        await run_service_step(cluster, node, step, argument)
+        await call_step(cluster, node, call)
 
 
 async def update_nodes(cluster: Client, group: str, new_node: str = "") -> ManagerProtection | None:
@@ -61,19 +65,16 @@ async def update_nodes(cluster: Client, group: str, new_node: str = "") -> Manag
     nodes = list(dict.fromkeys(filter(None, (*members, new_node))))
     servers = await reachable_servers(cluster)
     reachable = [node for node in nodes if node in servers or node == new_node]
-    stored = {
-        node: await run_service_step(cluster, node, "manager-load", None, ManagerProtection | None)
-        for node in reachable
-    }
+    stored = {node: await call_step(cluster, node, service_steps.manager_load()) for node in reachable}
     source = next((node for node in reachable if stored[node] is not None and node != new_node), "")
-    if not source:
+    if (current := stored.get(source)) is None:
         return None
     addresses = [obj.virtual_ip.spec.address for obj in (await cluster.list("VirtualIP", group)).objects]
-    virtual_ip = ip_interface(addresses[0] if addresses else stored[source].address)
-    protection: ManagerProtection = replace(
-        stored[source], address=str(virtual_ip.ip), nodes=await find_node_addresses(cluster, nodes, virtual_ip)
+    virtual_ip = ip_interface(addresses[0] if addresses else current.address)
+    protection = replace(
+        current, address=str(virtual_ip.ip), nodes=await find_node_addresses(cluster, nodes, virtual_ip)
     )
     await check_nodes(cluster, (node for node in reachable if stored[node] is None), ManagerCheck(protection, source))
-    await run_on_nodes(cluster, reachable, "manager-install", protection)
-    await run_on_nodes(cluster, reachable, "manager-start")
+    await run_on_nodes(cluster, reachable, service_steps.manager_install(protection))
+    await run_on_nodes(cluster, reachable, service_steps.manager_start())
     return protection

@@ -6,13 +6,11 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.util import install_hints
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.module_node_commands import run_on_node
-from hasys.workflows.operations import run_operation
+from hasys.workflows.node_calls import run_on_node
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -46,27 +44,15 @@ async def check_server_requirements(
     """
     for name in names:
         for command, message in requirements.items():
-            spec = pb.OperationSpec(type=pb.OperationSpec.Run, internal=True, node=name, command=shlex.split(command))
-            spec.timeout.FromSeconds(timeout)
-            operation = await run_operation(cluster, spec, timeout + CHECK_TIMEOUT_SECONDS)
-            if operation.status.run.exited and operation.status.run.exit_code:
+            if (await run_on_node(cluster, name, shlex.split(command), timeout)).exit_code:
                 raise Refused(concat(name, ": ", await _resolve_install_hints(cluster, name, message)))
-            if operation.status.state == "Failed":
-                raise Refused(
-                    msg(
-                        "new_service.check_failed",
-                        "cannot check whether {node} is ready: {message}",
-                        node=name,
-                        message=get_prose(operation.status, "message"),
-                    )
-                )
 
 
 async def _resolve_install_hints(cluster: Client, node: str, message: str) -> str:
     if not install_hints.has_placeholder(message):
         return message
     try:
-        probe = shlex.join(["sh", "-c", install_hints.PROBE_SCRIPT])
+        probe = ["sh", "-c", install_hints.PROBE_SCRIPT]
         manager = (await run_on_node(cluster, node, probe, CHECK_TIMEOUT_SECONDS)).output.strip()
     except HasysError:  # The failed requirement matters more than this error.
         manager = install_hints.detect_package_manager()

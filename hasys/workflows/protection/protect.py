@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.manifest import Manifests, load
+from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
@@ -23,12 +24,15 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.new_services.directory import allows_split_brain
+from hasys.workflows.node_calls import (
+    call_step,
+    reachable_servers,
+)
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection, service_manifest
 from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, VirtualAddress, resolve_addresses
 from hasys.workflows.protection.unprotect import unprotect_group
-from hasys.workflows.service_steps import reachable_servers, run_service_step
 from hasys.workflows.tracking import track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_running
 
@@ -120,7 +124,7 @@ async def check_other_nodes(cluster: Client, nodes: Sequence[str], needed: Prere
     warnings: list[str] = []
     for node in nodes:
         if node != needed.source:
-            findings = await run_service_step(cluster, node, "check", needed, Findings)
+            findings = await call_step(cluster, node, service_steps.check(needed))
             obstacles += (concat(node, ": ", line) for line in findings.obstacles)
             warnings += (concat(node, ": ", line) for line in findings.warnings)
     return Findings(tuple(obstacles), tuple(warnings))
@@ -173,7 +177,7 @@ async def execute_protect(
     profile, (source, *others) = plan.profile, plan.nodes
     takeover = Takeover(profile.unit, profile.sockets, profile.directories)
     # With this record, 'hasys unprotect' restores the service even if this process is killed before the group exists.
-    await run_service_step(cluster, source, "save", _initial_state(profile, plan.group))
+    await call_step(cluster, source, service_steps.save(_initial_state(profile, plan.group)))
     command = "hasys manager protect" if profile.unit == MANAGER_UNIT else "hasys protect"
     # The group runs before it has its other nodes.
     async with track_command(
@@ -182,16 +186,16 @@ async def execute_protect(
         on_progress(
             msg("protect.restarting", "restarting {unit} in group {group}", unit=profile.unit, group=plan.group)
         )
-        await run_service_step(cluster, source, "take-over", takeover)
+        await call_step(cluster, source, service_steps.take_over(takeover))
         await wait_until_running(cluster, await _apply(cluster, plan.trial_manifest, timeout), timeout)
         if plan.addresses is not None and profile.main_listener is not None:
             await _wait_until_listening(
                 profile, profile.main_listener, str(plan.addresses.address.ip), is_listening, timeout
             )
-        await run_service_step(cluster, source, "forget", plan.group)
+        await call_step(cluster, source, service_steps.forget(plan.group))
         for node in others:
             on_progress(msg("protect.adding_node", "adding {node} to group {group}", node=node, group=plan.group))
-            await run_service_step(cluster, node, "take-over", takeover)
+            await call_step(cluster, node, service_steps.take_over(takeover))
         applied = await _apply(cluster, plan.manifest, timeout)
     await wait_until_running(cluster, applied, timeout)
 
@@ -201,7 +205,7 @@ async def roll_back(cluster: Client, profile: ServiceProfile, group: str, timeou
     await wait_for_abandoned_steps(cluster, [profile.unit], timeout)
     with suppress(NotFound):
         return (await unprotect_group(cluster, group, timeout, enable=profile.is_enabled)).holder
-    await run_service_step(cluster, profile.prerequisites.source, "hand-back", _initial_state(profile, group))
+    await call_step(cluster, profile.prerequisites.source, service_steps.hand_back(_initial_state(profile, group)))
     return profile.prerequisites.source
 
 
@@ -232,8 +236,8 @@ async def take_over_on(cluster: Client, node: str, group: str) -> None:
     paths = [obj.replicated_directory.spec.path for obj in (await cluster.list("ReplicatedDirectory", group)).objects]
     for obj in (await cluster.list("SystemdUnit", group)).objects:
         unit = obj.systemd_unit.spec.unit
-        sockets = await run_service_step(cluster, peer, "sockets", unit, tuple[str, ...]) if peer else ()
-        await run_service_step(cluster, node, "take-over", Takeover(unit, sockets, tuple(paths)))
+        sockets = await call_step(cluster, peer, service_steps.sockets(unit)) if peer else []
+        await call_step(cluster, node, service_steps.take_over(Takeover(unit, tuple(sockets), tuple(paths))))
 
 
 async def _apply(cluster: Client, manifest: str, timeout: float) -> list[Ref]:

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.node_steps import service_steps
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.service_protection import Handback
+from hasys.workflows.node_calls import (
+    call_step,
+    reachable_servers,
+)
 from hasys.workflows.progress import ProgressCallback
-from hasys.workflows.service_steps import reachable_servers, run_service_step
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -28,7 +32,7 @@ async def remove_replica_metadata(cluster: Client, handback: Handback, on_warnin
         if absent := [node for node in standbys if node not in reachable]:
             raise Refused(msg("unprotect.nodes_unreachable", "cannot reach {names}", names=", ".join(absent)))
         for node in (*standbys, handback.holder):
-            await run_service_step(cluster, node, "remove-metadata", handback)
+            await call_step(cluster, node, service_steps.remove_metadata(handback))
     except Refused as error:
         on_warning(
             msg(

@@ -14,17 +14,20 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.group_placement import named_groups
 from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
-from hasys.api.schema.prose_fields import get_prose
+from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.unfinished_commands import is_obsolete
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
-from hasys.model.service_protection import Findings, Handback
+from hasys.model.service_protection import Handback
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import rollback
-from hasys.workflows.operations import run_operation
+from hasys.workflows.node_calls import (
+    call_step,
+    reachable_servers,
+)
+from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.replica_metadata_removal import remove_replica_metadata
-from hasys.workflows.service_steps import reachable_servers, run_service_step
 from hasys.workflows.tracking import TrackedCommand, find_interrupted, track_command, wait_for_abandoned_steps
 from hasys.workflows.wait import wait_until_gone
 
@@ -99,25 +102,25 @@ async def unprotect_group(
         await wait_for_abandoned_steps(cluster, handback.units, timeout)
         if group := await rollback.find_group(cluster, name):
             # A node that cannot run the steps must be found while the service still runs.
-            await run_service_step(cluster, handback.holder, "load", name)
+            await call_step(cluster, handback.holder, service_steps.load(name))
             if not group.status.assignment.stopped and not group.metadata.HasField("deleting"):
                 on_progress(msg("unprotect.stopping", "stopping group {group}", group=name))
                 await _stop_group(cluster, name, timeout)
             handback = replace((await _plan_handback(cluster, name)).handback, enable=enable)
             for node in await _reachable_nodes_of(cluster, handback):
-                await run_service_step(cluster, node, "save", handback)
+                await call_step(cluster, node, service_steps.save(handback))
             with suppress(NotFound):
                 await cluster.delete(Ref("Group", "", name))
             await wait_until_gone(cluster, [Ref("Group", "", name)], timeout)
             on_progress(msg("unprotect.deleted", "deleted group {group}", group=name))
         reachable = await _reachable_nodes_of(cluster, handback)
         for node in reachable:
-            findings = await run_service_step(cluster, node, "hand-back", handback, Findings)
+            findings = await call_step(cluster, node, service_steps.hand_back(handback))
             for warning in findings.warnings:
                 on_warning(warning)
         await remove_replica_metadata(cluster, handback, on_warning)
     for node in reversed(reachable):
-        await run_service_step(cluster, node, "forget", name)
+        await call_step(cluster, node, service_steps.forget(name))
     for node in handback.nodes:
         if node not in reachable:
             on_warning(_describe_unreachable_standby(node, handback))
@@ -245,9 +248,7 @@ async def _check_no_dependents(cluster: Client, name: str, groups: Sequence[pb.G
 
 async def _stop_group(cluster: Client, name: str, timeout: float) -> None:
     spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=name, reason="hasys unprotect")
-    status = (await run_operation(cluster, spec, timeout)).status
-    if status.state == "Failed":
-        raise Refused(get_prose(status, "message"))
+    await run_operation_or_raise(cluster, spec, timeout)
 
 
 async def _load_handback(cluster: Client, name: str) -> Handback:
@@ -258,7 +259,7 @@ async def _load_handback(cluster: Client, name: str) -> Handback:
     reachable = await reachable_servers(cluster)
     claimed = {obj.systemd_unit.spec.unit for obj in (await cluster.list("SystemdUnit")).objects}
     for node in reachable:
-        handback: Handback | None = await run_service_step(cluster, node, "load", name, Handback | None)
+        handback = await call_step(cluster, node, service_steps.load(name))
         if (
             handback
             and (handback.holder == node or handback.holder not in reachable)

@@ -12,16 +12,16 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from hasys.api.schema.prose_fields import get_prose
-from hasys.model import cluster_level, node_jobs
+from hasys.api.schema.node_steps import job_steps
+from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.node_jobs import JobReport
 from hasys.util.rolling_plan import RollingPlan
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.job_steps import StepFailed, new_job_id, run_job_step
-from hasys.workflows.operations import run_operation
+from hasys.workflows.node_calls import CallFailed, call_step
+from hasys.workflows.operations import run_operation_or_raise
 from hasys.workflows.progress import ProgressCallback
 from hasys.workflows.rolling import plan as plans
 
@@ -75,14 +75,14 @@ class RollingRunner:
         """Raise ``Refused`` unless the caller may run commands and every member can run a job."""
         for node in self.plan.pending:
             try:
-                await self._run_job_step(node, node_jobs.CHECK, "none")
-            except StepFailed as error:
+                await call_step(self._cluster, node, job_steps.check(job_steps.NO_JOB), _REASON)
+            except CallFailed as error:
                 raise Refused(
                     msg(
                         "rolling.cannot_run",
                         "{node} cannot run the command ({reason}); leave it out with --skip {node}",
                         node=node,
-                        reason=error,
+                        reason=error.reason,
                     )
                 ) from None
 
@@ -165,7 +165,7 @@ class RollingRunner:
             if not status.cluster.quorum or view.state not in ("Ready", "Drained"):
                 next_probe = 0.0
             elif time.monotonic() >= next_probe and (view.role == "Witness" or view.HasField("figures")):
-                report = await self._run_job_step(node, node_jobs.START, self.plan.job, REBOOT_COMMAND)
+                report = await call_step(self._cluster, node, job_steps.start(self.plan.job, REBOOT_COMMAND), _REASON)
                 next_probe = time.monotonic() + REBOOT_PROBE_SECONDS
                 if report.has_rebooted:
                     return ""
@@ -175,7 +175,7 @@ class RollingRunner:
                     raise Refused(_describe_failure(node, report))
             return msg("rolling.not_rebooted", "{node} has not returned from its reboot", node=node)
 
-        self._update(job=self.plan.job or new_job_id())
+        self._update(job=self.plan.job or job_steps.new_job_id())
         await self._wait(explain_not_rebooted)
         self._update(step=plans.UNDRAIN, job="")
 
@@ -236,7 +236,7 @@ class RollingRunner:
                     if announced:
                         self._update(waiting="")
                     return status
-            except (Unavailable, Unknown, StepFailed) as error:
+            except (Unavailable, Unknown, CallFailed) as error:
                 reason = str(error)
             if time.monotonic() >= deadline:
                 raise TimedOut(
@@ -257,10 +257,10 @@ class RollingRunner:
 
     async def _start_job(self, command: Sequence[str]) -> None:
         async def start(status: api.StatusResponse) -> str:
-            await self._run_job_step(self.plan.node, node_jobs.START, self.plan.job, command)
+            await call_step(self._cluster, self.plan.node, job_steps.start(self.plan.job, command), _REASON)
             return ""
 
-        self._update(job=self.plan.job or new_job_id())
+        self._update(job=self.plan.job or job_steps.new_job_id())
         await self._wait(start)
 
     async def _wait_for_job(self) -> JobReport:
@@ -270,7 +270,7 @@ class RollingRunner:
             nonlocal report
             if (state := _find_node(node, status).state) == "Lost":
                 return msg("rolling.not_ready", "{name} is {state}", name=node, state=state)
-            report = await self._run_job_step(node, node_jobs.WAIT, self.plan.job)
+            report = await call_step(self._cluster, node, job_steps.wait(self.plan.job), _REASON)
             running = msg(
                 "rolling.still_running",
                 "the command is still running on {node}; its output is in {path}",
@@ -282,14 +282,9 @@ class RollingRunner:
         await self._wait(explain_running)
         return report
 
-    async def _run_job_step(self, node: str, step: str, job: str, command: Sequence[str] = ()) -> JobReport:
-        return await run_job_step(self._cluster, node, step, job, command, reason=_REASON)
-
     async def _request(self, operation_type: pb.OperationSpec.Type.ValueType) -> None:
         spec = pb.OperationSpec(type=operation_type, node=self.plan.node, reason=_REASON)
-        status = (await run_operation(self._cluster, spec, self._timeout)).status
-        if status.state == "Failed":
-            raise Refused(get_prose(status, "message"))
+        await run_operation_or_raise(self._cluster, spec, self._timeout)
 
     async def _runs_groups(self, node: str) -> bool:
         return _find_node(node, await self._cluster.status()).role != "Witness"

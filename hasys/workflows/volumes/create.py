@@ -9,10 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
+from hasys.api.schema.node_steps import volume_steps
+from hasys.api.schema.node_steps.volume_steps import HostFacts
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.drbd_volume_config import (
     IMAGE_DIR,
@@ -26,9 +28,10 @@ from hasys.model.drbd_volume_config import (
 )
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.node_selection import eligible_nodes
-from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, list_volumes, run_remote_step
+from hasys.workflows.volumes.remote_steps import list_volumes
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -58,7 +61,7 @@ class VolumeRequest:
 
 async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressCallback = ignore_progress) -> None:
     """Create the volume, skipping the steps that an interrupted command has completed. Raises ``HasysError``."""
-    description = f"create {request.name}"
+    description = f"hasys volume create {request.name}"
     group, nodes = await _resolve_group(cluster, request)
     if any(volume.group == request.group for volume in await list_volumes(cluster, request.name)):
         on_progress(
@@ -112,42 +115,35 @@ async def provision_replicas(
         replica = plan.replica_on(node)
         on_progress(f"{node}: {replica.image or replica.disk}")
     plan_json = plan.to_json()
-    await asyncio.gather(
-        *(
-            run_remote_step(cluster, node, "make", description, MAX_STEP_SECONDS, text=plan_json, node=node)
-            for node in nodes
-        )
-    )
-    await run_remote_step(cluster, source, "first", description, MAX_STEP_SECONDS, text=plan_json)
+    await asyncio.gather(*(call_step(cluster, node, volume_steps.make(plan_json, node), description) for node in nodes))
+    await call_step(cluster, source, volume_steps.first(plan_json), description)
 
 
 async def run_check_step_on_nodes(
     cluster: Client, request: VolumeRequest, nodes: Sequence[str], description: str
-) -> dict[str, Any]:
+) -> dict[str, HostFacts]:
     """Check on each node that the requested volume can be created there, and return the replies by node.
 
     Raises :class:`Refused` with the problems of all nodes.
     """
     calls = [
-        run_remote_step(
+        call_step(
             cluster,
             node,
-            "check",
+            volume_steps.check(request.name, requested_disk(request, node), request.size, request.fs),
             description,
-            name=request.name,
-            disk=requested_disk(request, node),
-            size=request.size,
-            fs=request.fs,
         )
         for node in nodes
     ]
     replies = await asyncio.gather(*calls, return_exceptions=True)
     if faults := [str(reply) for reply in replies if isinstance(reply, Refused)]:
         raise Refused(join_texts("\n", faults))
-    for reply in replies:
+    facts = {}
+    for node, reply in zip(nodes, replies, strict=True):
         if isinstance(reply, BaseException):
             raise reply
-    return dict(zip(nodes, replies, strict=True))
+        facts[node] = reply
+    return facts
 
 
 def requested_disk(request: VolumeRequest, node: str) -> str:
@@ -157,7 +153,7 @@ def requested_disk(request: VolumeRequest, node: str) -> str:
 def resume_or_build_plan(
     request: VolumeRequest,
     addresses: Mapping[str, str],
-    replies: Mapping[str, Any],
+    replies: Mapping[str, HostFacts],
     on_progress: ProgressCallback = ignore_progress,
 ) -> VolumePlan:
     """Return the plan left by an interrupted command if there is one, otherwise a new plan. Raises :class:`Refused`."""

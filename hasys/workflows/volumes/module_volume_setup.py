@@ -6,12 +6,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.node_steps import volume_steps
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
 from hasys.model.errors import Refused
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes import create
-from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, run_remote_step
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -48,16 +49,14 @@ async def plan_volume(
             )
         )
     request = create.VolumeRequest(name, group, directory, "ext4", {"": disk}, 0, {}, DEFAULT_RECONNECT_SECONDS)
-    description = f"create {name}"
+    description = f"hasys volume create {name}"
     replies = await create.run_check_step_on_nodes(cluster, request, nodes, description)
     plan = create.resume_or_build_plan(
         request, await create.replication_addresses(cluster, request, nodes), replies, on_progress
     )
     capacity = min((reply["size"] for reply in replies.values() if "size" in reply), default=0)
-    sizes = [
-        await run_remote_step(cluster, node, "used", description, MAX_STEP_SECONDS, folder=directory) for node in nodes
-    ]
-    used = sizes[0]["bytes"]
+    sizes = [await call_step(cluster, node, volume_steps.used(directory), description) for node in nodes]
+    used = sizes[0]
     if capacity and used > capacity * 0.9:
         raise Refused(
             msg(
@@ -93,16 +92,10 @@ async def copy_data(cluster: Client, volume: PendingVolume, on_progress: Progres
             device=volume.plan.device,
         )
     )
-    reply = await run_remote_step(
-        cluster,
-        first,
-        "fill",
-        volume.description,
-        MAX_STEP_SECONDS,
-        text=volume.plan.to_json(),
-        folder=volume.directory,
+    is_filled = await call_step(
+        cluster, first, volume_steps.fill(volume.plan.to_json(), volume.directory), volume.description
     )
-    if not reply["filled"]:
+    if not is_filled:
         on_progress(
             msg(
                 "volume_workflow.existing_files_kept",

@@ -1,30 +1,21 @@
-"""Look up replicated volumes and run steps on their nodes.
-
-Each step is an operation of type ``Run``, so all steps appear in the operation history.
-"""
+"""Look up replicated volumes and their state."""
 
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from hasys.api.schema.prose_fields import get_prose
-from hasys.model.coded_messages import concat, msg
+from hasys.api.schema.node_steps import volume_steps
+from hasys.api.schema.node_steps.volume_steps import VolumeState
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
+from hasys.workflows.node_calls import CallError, call_step
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
-
-
-SHORT_STEP_SECONDS = 120.0
-"""The timeout for a step that does not read or write a whole disk."""
-MAX_STEP_SECONDS = 3600.0
-"""The longest timeout that the API allows for a step."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,32 +27,10 @@ class VolumeInfo:
     spec: pb.ReplicatedVolumeSpec
     nodes: tuple[str, ...]
 
-
-async def run_remote_step(
-    cluster: Client,
-    node: str,
-    step: str,
-    description: str,
-    timeout: float = SHORT_STEP_SECONDS,
-    /,
-    **arguments: Any,
-) -> Any:
-    """Run ``hasys node volume STEP`` on a node and return its decoded JSON reply.
-
-    ``description`` names the user's command in the operation history. Raises :class:`Refused` with the node's error
-    message if the step fails.
-    """
-    argv = ["hasys", "node", "volume", step, json.dumps(arguments, separators=(",", ":"))]
-    spec = pb.OperationSpec(
-        type=pb.OperationSpec.Run, internal=True, node=node, command=argv, reason=f"hasys volume {description}"
-    )
-    spec.timeout.FromSeconds(int(timeout))
-    operation = await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)
-    lines = [line for line in operation.status.run.output.splitlines() if line.strip()]
-    if operation.status.state == "Failed":
-        reason = lines[-1].removeprefix("hasys: ") if lines else get_prose(operation.status, "message")
-        raise Refused(concat(node, ": ", reason))
-    return json.loads(lines[-1])
+    @property
+    def drbd(self) -> tuple[str, str]:
+        """The DRBD resource and its device, which are the first arguments of most steps."""
+        return self.spec.drbd_resource, self.spec.device
 
 
 async def list_volumes(cluster: Client, name: str = "", group: str = "") -> Sequence[VolumeInfo]:
@@ -105,22 +74,16 @@ async def with_volume(cluster: Client, name: str, group: str, action: Callable[[
     await action(await get_volume(cluster, name, group))
 
 
-async def query_states(cluster: Client, volume: VolumeInfo) -> dict[str, Any]:
+async def query_states(cluster: Client, volume: VolumeInfo) -> dict[str, VolumeState]:
     """Return the state that each node reports. The entry of a node whose step fails has only the key ``down``."""
 
-    async def query_node(node: str) -> Any:
+    async def query_node(node: str) -> VolumeState:
         try:
-            return await run_remote_step(
-                cluster,
-                node,
-                "state",
-                f"status {volume.name}",
-                30,
-                resource=volume.spec.drbd_resource,
-                device=volume.spec.device,
+            return await call_step(
+                cluster, node, volume_steps.state(*volume.drbd), f"hasys volume status {volume.name}"
             )
         except Refused as e:
-            return {"down": str(e).removeprefix(f"{node}: ")}
+            return {"down": e.reason if isinstance(e, CallError) else str(e)}
 
     return dict(zip(volume.nodes, await asyncio.gather(*map(query_node, volume.nodes)), strict=True))
 

@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from hasys.api.schema.node_steps import volume_steps
+from hasys.api.schema.node_steps.volume_steps import VolumeState
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.drbd_status import PRIMARY, STAND_ALONE, Peer
 from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
 from hasys.model.errors import Refused, TimedOut
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.volumes.remote_steps import (
-    MAX_STEP_SECONDS,
-    SHORT_STEP_SECONDS,
-    VolumeInfo,
-    format_time_left,
-    query_states,
-    run_remote_step,
-)
+from hasys.workflows.volumes.remote_steps import VolumeInfo, format_time_left, query_states
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -27,14 +23,12 @@ async def connect(
     cluster: Client, volume: VolumeInfo, tries: int, every: float, on_progress: ProgressCallback = ignore_progress
 ) -> None:
     """Reconnect a DRBD volume's two nodes. Raises :class:`Refused` if they detect a split brain."""
-    description, timeout = f"connect {volume.name}", tries * every + SHORT_STEP_SECONDS
+    description, timeout = f"hasys volume connect {volume.name}", tries * every + volume_steps.connect.timeout
     calls = (
-        run_remote_step(
-            cluster, node, "connect", description, timeout, **_drbd_arguments(volume), tries=tries, every=every
-        )
+        call_step(cluster, node, volume_steps.connect(*volume.drbd, tries, every), description, timeout=timeout)
         for node in volume.nodes
     )
-    reasons = {reply["why"] for reply in await asyncio.gather(*calls)} - {""}
+    reasons = set(await asyncio.gather(*calls)) - {""}
     if SPLIT_BRAIN in reasons:
         names = "|".join(volume.nodes)
         raise Refused(
@@ -85,7 +79,7 @@ async def resolve(
             )
         )
     description, survivor = (
-        f"resolve {volume.name} --victim {victim}",
+        f"hasys volume resolve {volume.name} --victim {victim}",
         next(node for node in volume.nodes if node != victim),
     )
     by_node = await query_states(cluster, volume)
@@ -101,12 +95,12 @@ async def resolve(
             )
         )
     try:
-        await run_remote_step(cluster, victim, "let_go", description, **_drbd_arguments(volume))
+        await call_step(cluster, victim, volume_steps.let_go(*volume.drbd), description)
     except Refused:
         if by_node[victim]["role"] != PRIMARY:
             raise
         # allows promotion there
-        await run_remote_step(cluster, survivor, "connect", description, **_drbd_arguments(volume), tries=1, every=0)
+        await call_step(cluster, survivor, volume_steps.connect(*volume.drbd, tries=1, every=0), description)
         raise Refused(
             msg(
                 "volume_workflow.victim_is_active",
@@ -127,15 +121,10 @@ async def resolve(
         )
     )
     on_progress(msg("volume_workflow.inspect_image", "  to inspect it there: mount -o loop {image} /mnt", image=image))
-    origin = {"group": volume.group, "name": volume.name, "device": volume.spec.device, "image": image}
+    quarantine = volume_steps.quarantine(volume.group, volume.name, volume.spec.device, image)
     try:
-        on_progress(
-            msg(
-                "volume_workflow.image_quarantined",
-                "the image is quarantine entry {entry}",
-                entry=(await run_remote_step(cluster, victim, "quarantine", description, **origin))["id"],
-            )
-        )
+        entry = await call_step(cluster, victim, quarantine, description)
+        on_progress(msg("volume_workflow.image_quarantined", "the image is quarantine entry {entry}", entry=entry))
     except Refused as error:  # Nodes of earlier releases have no quarantine. The image is still safe.
         on_progress(
             msg(
@@ -144,7 +133,7 @@ async def resolve(
                 error=error,
             )
         )
-    await run_remote_step(cluster, victim, "discard", description, resource=volume.spec.drbd_resource)
+    await call_step(cluster, victim, volume_steps.discard(volume.spec.drbd_resource), description)
     await connect(cluster, volume, 3, 10, on_progress)
 
 
@@ -154,18 +143,9 @@ async def _back_up_replica_to_discard(
     """Repeat the time-limited backup step until the image is complete, and return its path."""
     offset = 0
     while True:
-        reply = await run_remote_step(
-            cluster,
-            victim,
-            "set_aside",
-            description,
-            MAX_STEP_SECONDS,
-            **_drbd_arguments(volume),
-            folder=backup_dir,
-            offset=offset,
-        )
+        reply = await call_step(cluster, victim, volume_steps.set_aside(*volume.drbd, backup_dir, offset), description)
         if reply["image"]:
-            return str(reply["image"])
+            return reply["image"]
         offset = reply["done"]
         on_progress(
             msg(
@@ -182,7 +162,7 @@ async def verify(
     cluster: Client, volume: VolumeInfo, on_progress: ProgressCallback = ignore_progress, *, repair: bool
 ) -> None:
     """Compare all blocks of both replicas. Raises :class:`Refused` if some differ and ``repair`` is not set."""
-    description, by_node = f"verify {volume.name}", await query_states(cluster, volume)
+    description, by_node = f"hasys volume verify {volume.name}", await query_states(cluster, volume)
     if _disconnected_nodes(by_node):
         raise Refused(
             msg(
@@ -193,9 +173,7 @@ async def verify(
         )
     node = next((node for node, state in by_node.items() if state["role"] == PRIMARY), volume.nodes[0])
     while True:
-        peer = (
-            await run_remote_step(cluster, node, "verify", description, MAX_STEP_SECONDS, **_drbd_arguments(volume))
-        )["peers"][0]
+        peer = (await call_step(cluster, node, volume_steps.verify(*volume.drbd), description))["peers"][0]
         if peer["left"] is None:
             break
         on_progress(
@@ -222,9 +200,7 @@ async def verify(
                 amount=amount,
             )
         )
-    if (await run_remote_step(cluster, node, "renew", description, MAX_STEP_SECONDS, **_drbd_arguments(volume)))[
-        "peers"
-    ][0]["behind"]:
+    if (await call_step(cluster, node, volume_steps.renew(*volume.drbd), description))["peers"][0]["behind"]:
         raise TimedOut(
             msg(
                 "volume_workflow.repair_running",
@@ -243,11 +219,7 @@ async def verify(
     )
 
 
-def _drbd_arguments(volume: VolumeInfo) -> dict[str, Any]:
-    return {"resource": volume.spec.drbd_resource, "device": volume.spec.device}
-
-
-def _disconnected_nodes(by_node: dict[str, Any]) -> list[str]:
+def _disconnected_nodes(by_node: dict[str, VolumeState]) -> list[str]:
     """Return the nodes that are not connected to their peer."""
     return [
         node

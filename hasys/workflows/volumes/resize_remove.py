@@ -8,19 +8,15 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.node_steps import volume_steps
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.drbd_status import PRIMARY, UP_TO_DATE
 from hasys.model.drbd_volume_config import format_size, from_json
 from hasys.model.errors import NotFound, Refused
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.node_selection import eligible_nodes
-from hasys.workflows.volumes.remote_steps import (
-    MAX_STEP_SECONDS,
-    VolumeInfo,
-    list_volumes,
-    query_states,
-    run_remote_step,
-)
+from hasys.workflows.volumes.remote_steps import VolumeInfo, list_volumes, query_states
 from hasys.workflows.wait import wait_until_gone
 
 if TYPE_CHECKING:
@@ -36,7 +32,7 @@ async def grow(cluster: Client, volume: VolumeInfo, size: int, on_progress: Prog
 
     ``size`` is the new size of the backing storage in bytes, or 0 if that storage has already been enlarged.
     """
-    description, by_node = f"grow {volume.name}", await query_states(cluster, volume)
+    description, by_node = f"hasys volume grow {volume.name}", await query_states(cluster, volume)
     for state in by_node.values():
         if "down" in state or state["disk"] != UP_TO_DATE or any(p["disk"] != UP_TO_DATE for p in state["peers"]):
             raise Refused(
@@ -55,22 +51,11 @@ async def grow(cluster: Client, volume: VolumeInfo, size: int, on_progress: Prog
                 volume=volume.name,
             )
         )
-    for step in ("may_extend", "extend") if size else ():
+    for step in (volume_steps.may_extend, volume_steps.extend) if size else ():
         await asyncio.gather(
-            *(
-                run_remote_step(cluster, node, step, description, name=volume.name, node=node, size=size)
-                for node in volume.nodes
-            )
+            *(call_step(cluster, node, step(volume.name, node, size), description) for node in volume.nodes)
         )
-    reply = await run_remote_step(
-        cluster,
-        active,
-        "grow",
-        description,
-        MAX_STEP_SECONDS,
-        resource=volume.spec.drbd_resource,
-        device=volume.spec.device,
-    )
+    reply = await call_step(cluster, active, volume_steps.grow(*volume.drbd), description)
     if reply["after"] <= reply["before"]:
         raise Refused(
             msg(
@@ -95,9 +80,9 @@ async def remove(
     cluster: Client, name: str, group: str, on_progress: ProgressCallback = ignore_progress, *, erase: bool
 ) -> None:
     """Delete the volume object, then the DRBD resource on each node. The data is kept unless ``erase`` is set."""
-    description, matches = f"remove {name}", await list_volumes(cluster, name, group)
+    description, matches = f"hasys volume remove {name}", await list_volumes(cluster, name, group)
     nodes: Sequence[str] = matches[0].nodes if matches else await eligible_nodes(cluster)
-    replies = await asyncio.gather(*(run_remote_step(cluster, node, "known", description, name=name) for node in nodes))
+    replies = await asyncio.gather(*(call_step(cluster, node, volume_steps.known(name), description) for node in nodes))
     plans = {node: from_json(reply["plan"]) for node, reply in zip(nodes, replies, strict=True) if "plan" in reply}
     if not plans and not matches:
         raise NotFound(
@@ -115,9 +100,7 @@ async def remove(
             raise Refused(join_texts("; ", (fault.message for fault in error.faults)) or str(error)) from None
         await wait_until_gone(cluster, [ref], RELEASE_TIMEOUT_SECONDS)
     for node in plans:
-        data_path = (await run_remote_step(cluster, node, "unmake", description, name=name, node=node, erase=erase))[
-            "left"
-        ]
+        data_path = await call_step(cluster, node, volume_steps.unmake(name, node, erase), description)
         on_progress(
             msg("volume_workflow.data_kept", "{node}: the data remains on {path}", node=node, path=data_path)
             if data_path

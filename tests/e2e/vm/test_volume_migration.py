@@ -10,11 +10,12 @@ from collections.abc import Iterator
 
 import pytest
 
+from hasys.api.schema.node_steps import volume_steps
 from hasys.cli import cluster_connection
 from hasys.lab.shell import until
 from hasys.model.errors import Refused
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.volumes import module_volume_setup
-from hasys.workflows.volumes.remote_steps import run_remote_step
 from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT
 from tests.e2e.vm.volume_harness import speed_up_resync, two_guests
@@ -72,9 +73,6 @@ def test_d1_files_on_volume_are_never_replaced_by_older_ones(env: DrbdEnv) -> No
     env.run_driver("n2", "stop")
     env.sh("n2", f"mkdir -p {DATA_DIR}; echo older >{DATA_DIR}/rows")
     plan = env.sh("n2", "sed -n 's/^# plan: //p' /etc/drbd.d/r0.res")
-    result = asyncio.run(
-        run_remote_step(cluster_connection.connect(), "n2", "fill", "again", SLOW_TIMEOUT, text=plan, folder=DATA_DIR)
-    )
-    assert result == {"filled": False}
+    assert asyncio.run(call_step(cluster_connection.connect(), "n2", volume_steps.fill(plan, DATA_DIR))) is False
     assert env.run_driver("n2", "start")["state"] == "Running"
     assert env.sh("n2", f"cat {DATA_DIR}/db/rows").split() == ["old", "new"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from typing import Any
 from unittest.mock import AsyncMock
@@ -39,7 +38,7 @@ class Group:
         self.spec = applied.spec
 
     def set_up(self, *flags: str, status: int = 0, **found: int) -> str:
-        self.primary.return_value = json.dumps({"needs_restart": False, "is_foreign": False, "backups": 1} | found)
+        self.primary.return_value = {"needs_restart": False, "is_foreign": False, "backups": 1} | found
         result = self._hasys("postgresql", "backup", "setup", "db", "--repository", REPOSITORY, *flags)
         assert result.exit_code == status, result.output
         return result.output
@@ -64,7 +63,7 @@ def group(hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(cluster, "apply", apply)
     monkeypatch.setattr(postgresql_backup, "find_database", find)
     monkeypatch.setattr(postgresql_backup, "fetch_database_view", AsyncMock(return_value=view))
-    monkeypatch.setattr(postgresql_backup, "request_on_node", group.primary)
+    monkeypatch.setattr(postgresql_backup, "call_step", group.primary)
     return group
 
 

@@ -38,9 +38,8 @@ def test_command_follows_the_package_manager_of_the_machine(
 
 @pytest.mark.anyio
 async def test_requirement_names_the_command_of_the_node_that_fails_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    failed = pb.Operation(status=pb.OperationStatus(run=pb.RunResult(exited=True, exit_code=1)))
-    probe = AsyncMock(return_value=pb.RunResult(exited=True, output="zypper\n"))
-    monkeypatch.setattr(node_selection, "run_operation", AsyncMock(return_value=failed))
+    results = [pb.RunResult(exit_code=1), pb.RunResult(output="zypper\n")]
+    probe = AsyncMock(side_effect=results)
     monkeypatch.setattr(node_selection, "run_on_node", probe)
     requirements = render_requirements(builtin_modules()["mariadb"], {}, "db")
     with pytest.raises(Refused) as refusal:

@@ -31,7 +31,7 @@ class ScriptedCluster:
 def successful_drain(monkeypatch) -> None:
     operation = pb.Operation(status=pb.OperationStatus(state="Succeeded"))
     monkeypatch.setattr(members, "_POLL_SECONDS", 0)
-    monkeypatch.setattr(members, "run_operation", AsyncMock(return_value=operation))
+    monkeypatch.setattr("hasys.workflows.operations.run_operation", AsyncMock(return_value=operation))
 
 
 def view(phase: str, **fields) -> api.GroupView:

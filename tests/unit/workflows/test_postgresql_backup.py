@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from unittest.mock import AsyncMock
 
 import pytest
@@ -10,7 +9,6 @@ import pytest
 from hasys.api.schema.kinds.postgresql import KIND
 from hasys.model.cluster_level import POSTGRESQL_COPIES
 from hasys.model.errors import Refused
-from hasys.model.postgresql_backup_actions import TAKE_OVER
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import backup as postgresql_backup
@@ -28,14 +26,14 @@ async def set_up(previous: pb.PostgreSQLBackup | None, stanza: str, found: dict[
     """Run ``backup setup``, and return the ``readOnly`` that the store would have afterward."""
     database, view = Database(pb.Group(), resource(previous), POSTGRESQL_COPIES), api.DatabaseView(primary="n1")
     view.replicas.add(node="n1", state="Primary")
-    reply, cluster = json.dumps({"needs_restart": False, "is_foreign": False, "backups": 1} | found), AsyncMock()
+    reply, cluster = {"needs_restart": False, "is_foreign": False, "backups": 1} | found, AsyncMock()
     with pytest.MonkeyPatch.context() as patch:
-        for name, value in (("find_database", database), ("fetch_database_view", view), ("request_on_node", reply)):
+        for name, value in (("find_database", database), ("fetch_database_view", view), ("call_step", reply)):
             patch.setattr(postgresql_backup, name, AsyncMock(return_value=value))
         await postgresql_backup.set_up_backups(
             cluster, "db", lambda spec: setattr(spec, "stanza", stanza), print, read_only=flag
         )
-        took_over = TAKE_OVER in postgresql_backup.request_on_node.call_args.args
+        took_over = postgresql_backup.call_step.call_args.args[2].arguments["take_over"]
     assert took_over == (flag is False and "is_copy" in found)
     applied = cluster.apply.call_args.args[0][0].postgresql
     KIND.complete_spec(applied, database.resource, POSTGRESQL_COPIES)

@@ -10,7 +10,6 @@ import pytest
 from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.errors import Refused
 from hasys.model.postgresql_restore import CANCEL_ACTION, COMMIT_ACTION, PREPARE_ACTION, RecoveryResult, RecoveryTarget
-from hasys.util import dataclass_json
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import restore as postgresql_restore
@@ -73,7 +72,7 @@ class FakeCluster:
         self.starts_during_commit = False
         """Whether another administrator starts the group while the node commits the restore."""
         self._is_committed = False
-        for name in ("find_database", "request_on_node", "run_operation"):
+        for name in ("find_database", "call_step"):
             monkeypatch.setattr(postgresql_restore, name, getattr(self, name))
 
     async def install(self, node: str, prepared: RecoveryResult = COMPLETE) -> RecoveryResult:
@@ -86,15 +85,15 @@ class FakeCluster:
     async def find_database(self, *_: object) -> Database:
         return replace(database(), group=pb.Group.FromString(self.group.SerializeToString()))
 
-    async def request_on_node(self, *arguments: Any, timeout: float) -> str:
-        self.steps.append(action := arguments[3])
+    async def call_step(self, _: object, node: str, call: Any) -> RecoveryResult:
+        self.steps.append(action := call.command[5])
         if action == COMMIT_ACTION and self.starts_during_commit:
             self._start("n2")
         else:
             self._is_committed = action == COMMIT_ACTION
-        return dataclass_json.encode(replace(COMPLETE, is_complete=self.incomplete_from not in self.steps)).decode()
+        return replace(COMPLETE, is_complete=self.incomplete_from not in self.steps)
 
-    async def run_operation(self, _: object, spec: pb.OperationSpec, timeout: float) -> pb.Operation:
+    async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
         self.steps.append(pb.OperationSpec.Type.Name(spec.type))
         if spec.type == pb.OperationSpec.Stop:
             self.group.status.assignment.node = ""

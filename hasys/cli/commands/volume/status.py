@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from hasys.api.schema.node_steps.volume_steps import VolumeState
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.output.printing import print_json, print_message, print_table
 from hasys.model.coded_messages import msg
@@ -48,7 +49,7 @@ async def print_status(cluster: ClusterClient, name: str, group: str, output: st
             print_message(line)
 
 
-def table_rows(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[Sequence[str]]:
+def table_rows(volume: VolumeInfo, by_node: dict[str, VolumeState]) -> Iterator[Sequence[str]]:
     """Yield one table row for each node."""
     for node, state in by_node.items():
         if "down" in state:
@@ -60,7 +61,7 @@ def table_rows(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[Sequence
             yield volume.name, node, state["role"], state["disk"], peer["state"], amount, time_left
 
 
-def problem_and_fix_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[str]:
+def problem_and_fix_lines(volume: VolumeInfo, by_node: dict[str, VolumeState]) -> Iterator[str]:
     """Yield the problems of a volume, with a suggested command where there is one."""
     for node, state in by_node.items():
         if "down" in state:
@@ -83,14 +84,14 @@ def problem_and_fix_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterat
         )
 
 
-def json_document(volume: VolumeInfo, by_node: dict[str, Any]) -> dict[str, Any]:
+def json_document(volume: VolumeInfo, by_node: dict[str, VolumeState]) -> dict[str, Any]:
     """Return the volume's state for JSON output, with amounts in bytes and times in seconds."""
     nodes: list[dict[str, Any]] = []
     for node, state in by_node.items():
         if "down" in state:
             nodes.append({"name": node, "message": state["down"]})
             continue
-        peer: dict[str, Any] = state["peers"][0] if state["peers"] else {"state": "", "behind": 0, "left": None}
+        peer: Mapping[str, Any] = state["peers"][0] if state["peers"] else {"state": "", "behind": 0, "left": None}
         nodes.append({
             "name": node, "role": state["role"], "disk": state["disk"], "connection": peer["state"],
             "size": state["size"] * 1024, "outOfSync": peer["behind"] * 1024, "secondsLeft": peer["left"],

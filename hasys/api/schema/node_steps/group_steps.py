@@ -1,0 +1,58 @@
+"""The steps on a whole group, which the agent carries out itself. The history shows them as a user's commands."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from hasys.api.schema.node_steps.base import InAgent, step
+from hasys.api.schema.node_steps.formats import TEXT, WORDS, plain_words
+from hasys.api.schema.string_formats import check_label
+from hasys.model.coded_messages import msg
+from hasys.model.replica_rebuild import RebuildRequest
+
+_COMPARISON = InAgent(
+    msg("agent.verify_finished", "compared"),
+    lambda _: msg("agent.verify_continues", "timed out; the comparison continues and reports differences as events"),
+)
+_REBUILD = InAgent(
+    msg("replica_rebuild.finished", "rebuilt"),
+    lambda _: msg("replica_rebuild.continues", "the rebuild has not finished yet; 'hasys status' shows its progress"),
+)
+_DRILL = InAgent(msg("agent.drill_passed", "passed"), None)
+
+
+def _write_rebuild(request: RebuildRequest) -> list[str]:
+    resources = (f"--resource={name}" for name in request.databases)
+    return [request.group, *resources, *["--directories"] * request.directories]
+
+
+def _read_rebuild(group: str, *options: str) -> list[RebuildRequest]:
+    databases = tuple(option.partition("=")[2] for option in options if "=" in option)
+    return [RebuildRequest(group, databases, options[-1] == "--directories")]
+
+
+def _read_drill(*words: str) -> tuple[Sequence[str], bool]:
+    from_backup = words[-1] == "--from-backup"
+    groups = words[:-1] if from_backup else words
+    if not groups or any(map(check_label, groups)):
+        raise ValueError(words)
+    return groups, from_backup
+
+
+_GROUPS = plain_words(lambda groups, from_backup: [*groups, *["--from-backup"] * from_backup], _read_drill)
+_REPLICAS = plain_words(_write_rebuild, _read_rebuild)
+
+
+@step("directory compare *", WORDS, TEXT, in_agent=_COMPARISON, is_internal=False)
+def compare_directories(group: str) -> str:
+    """Compare all replicas of the group's directories, and return a report. The step fails if they differ."""
+
+
+@step("replica rebuild", _REPLICAS, in_agent=_REBUILD, is_internal=False)
+def rebuild(request: RebuildRequest) -> None:
+    """Rebuild the node's replicas. The command names no node, so the CLI rejects it if an old agent runs it."""
+
+
+@step("drill", _GROUPS, in_agent=_DRILL, is_internal=False)
+def drill(groups: Sequence[str], from_backup: bool) -> None:
+    """Run a drill, and store its report in the groups."""

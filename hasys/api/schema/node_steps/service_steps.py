@@ -1,0 +1,88 @@
+"""The steps of ``hasys protect`` and ``hasys unprotect``, also for the web manager."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step
+from hasys.api.schema.node_steps.formats import JSON_VALUE
+from hasys.api.schema.node_steps.replies import shorter_lengths
+from hasys.model.coded_messages import msg
+from hasys.model.manager_protection import ManagerCheck, ManagerProtection
+from hasys.model.service_protection import Findings, Handback, Prerequisites, Takeover
+
+
+def _fewer_findings(findings: Findings) -> Iterator[Findings]:
+    def first(count: int, lines: tuple[str, ...]) -> tuple[str, ...]:
+        more = msg("protect.more_findings", "further findings that are not shown: {count}", count=len(lines) - count)
+        return (*lines[:count], more) if len(lines) > count else lines
+
+    for count in (*shorter_lengths(len(findings.warnings)), 0):
+        yield Findings(findings.obstacles, first(count, findings.warnings))
+    for count in shorter_lengths(len(findings.obstacles)):
+        yield Findings(first(count, findings.obstacles), first(0, findings.warnings))
+
+
+@step("node service check", JSON_VALUE, abridge=_fewer_findings)
+def check(needed: Prerequisites) -> Findings:
+    """Return why the node cannot run the service."""
+
+
+@step("node service sockets", JSON_VALUE)
+def sockets(unit: str) -> list[str]:
+    """Return the socket units that start together with a protected unit."""
+
+
+@step("node service take-over", JSON_VALUE, timeout=LONGEST_TIMEOUT_SECONDS)
+def take_over(request: Takeover) -> None:
+    """Stop the service, and leave its starts to hasys."""
+
+
+@step("node service hand-back", JSON_VALUE, timeout=LONGEST_TIMEOUT_SECONDS, abridge=_fewer_findings)
+def hand_back(request: Handback) -> Findings:
+    """Return the services of a deleted group to systemd."""
+
+
+@step("node service remove-metadata", JSON_VALUE, timeout=LONGEST_TIMEOUT_SECONDS)
+def remove_metadata(handback: Handback) -> None:
+    """Remove hasys's own files from directories that are no longer replicated."""
+
+
+@step("node service save", JSON_VALUE)
+def save(handback: Handback) -> None:
+    """Keep a handback on disk until it is finished."""
+
+
+@step("node service load", JSON_VALUE)
+def load(group: str) -> Handback | None:
+    """Return the saved handback of a group."""
+
+
+@step("node service forget", JSON_VALUE)
+def forget(group: str) -> None:
+    """Delete the saved handback of a group."""
+
+
+@step("node service manager-check", JSON_VALUE, abridge=_fewer_findings)
+def manager_check(request: ManagerCheck) -> Findings:
+    """Return why the node cannot run the web manager."""
+
+
+@step("node service manager-load", JSON_VALUE)
+def manager_load() -> ManagerProtection | None:
+    """Return the settings of the protected web manager."""
+
+
+@step("node service manager-install", JSON_VALUE)
+def manager_install(protection: ManagerProtection) -> None:
+    """Write the settings and the units of the web manager."""
+
+
+@step("node service manager-start", JSON_VALUE)
+def manager_start() -> None:
+    """Start the redirect and emergency instance."""
+
+
+@step("node service manager-remove", JSON_VALUE)
+def manager_remove() -> None:
+    """Undo :func:`manager_install` and :func:`manager_start`."""

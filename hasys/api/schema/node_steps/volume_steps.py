@@ -1,0 +1,148 @@
+"""The steps of ``hasys volume``. A parameter called ``text`` is the plan of the volume as JSON."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step
+from hasys.api.schema.node_steps.formats import json_member
+
+
+class ExistingVolume(TypedDict, total=False):
+    plan: str
+    """Present if hasys has created the volume on this node."""
+
+
+class _Disk(ExistingVolume, total=False):
+    disk: str
+    size: int
+
+
+class HostFacts(_Disk):
+    """A node's DRBD version, and the minors and ports that are in use."""
+
+    host: str
+    drbd: int
+    minors: list[int]
+    ports: list[int]
+
+
+class PeerState(TypedDict):
+    name: str
+    state: str
+    role: str
+    disk: str
+    behind: int
+    left: int | None
+
+
+class VolumeState(TypedDict, total=False):
+    """A volume as DRBD sees it on one node, with amounts in KiB. It has either ``down`` or all other members."""
+
+    down: str
+    role: str
+    disk: str
+    size: int
+    peers: list[PeerState]
+
+
+class BackupProgress(TypedDict):
+    done: int
+    size: int
+    image: str
+    """Empty until the backup is complete."""
+
+
+class Growth(TypedDict):
+    before: int
+    after: int
+
+
+@step("node volume check")
+def check(name: str, disk: str, size: int, fs: str) -> HostFacts:
+    """Check that the node can hold a replica. Nothing is changed, except that the DRBD kernel module is loaded."""
+
+
+@step("node volume make", timeout=LONGEST_TIMEOUT_SECONDS)
+def make(text: str, node: str) -> None:
+    """Provision the node's replica."""
+
+
+@step("node volume first", timeout=LONGEST_TIMEOUT_SECONDS)
+def first(text: str) -> None:
+    """Make the node's replica the authoritative one and create the file system."""
+
+
+@step("node volume used", reply=json_member("bytes"), timeout=LONGEST_TIMEOUT_SECONDS)
+def used(folder: str) -> int:
+    """Return the disk usage of a directory."""
+
+
+@step("node volume fill", reply=json_member("filled"), timeout=LONGEST_TIMEOUT_SECONDS)
+def fill(text: str, folder: str) -> bool:
+    """Copy a directory onto the new volume. Return False if the volume already has files."""
+
+
+@step("node volume state", timeout=30)
+def state(resource: str, device: str) -> VolumeState:
+    """Return the state of the volume."""
+
+
+@step("node volume connect", reply=json_member("why"))
+def connect(resource: str, device: str, tries: int, every: float) -> str:
+    """Reconnect to the peer, and return the reason if DRBD gives up again."""
+
+
+@step("node volume let_go")
+def let_go(resource: str, device: str) -> None:
+    """Disconnect and demote the victim of a split brain."""
+
+
+@step("node volume set_aside", timeout=LONGEST_TIMEOUT_SECONDS)
+def set_aside(resource: str, device: str, folder: str, offset: int) -> BackupProgress:
+    """Copy the next part of the victim's data to a backup image."""
+
+
+@step("node volume quarantine", reply=json_member("id"))
+def quarantine(group: str, name: str, device: str, image: str) -> str:
+    """List the image of a split-brain victim in the node's quarantine, and return the ID of the entry."""
+
+
+@step("node volume discard")
+def discard(resource: str) -> None:
+    """Reconnect and overwrite the replica with the peer's data."""
+
+
+@step("node volume verify", timeout=LONGEST_TIMEOUT_SECONDS)
+def verify(resource: str, device: str) -> VolumeState:
+    """Start or follow an online comparison of both replicas."""
+
+
+@step("node volume renew", timeout=LONGEST_TIMEOUT_SECONDS)
+def renew(resource: str, device: str) -> VolumeState:
+    """Resync the blocks that the comparison found to differ."""
+
+
+@step("node volume known")
+def known(name: str) -> ExistingVolume:
+    """Look up a volume that hasys has created."""
+
+
+@step("node volume may_extend")
+def may_extend(name: str, node: str, size: int) -> None:
+    """Check that the backing storage can grow to ``size`` bytes."""
+
+
+@step("node volume extend")
+def extend(name: str, node: str, size: int) -> None:
+    """Grow the backing storage to ``size`` bytes."""
+
+
+@step("node volume grow", timeout=LONGEST_TIMEOUT_SECONDS)
+def grow(resource: str, device: str) -> Growth:
+    """Grow the DRBD device and its file system."""
+
+
+@step("node volume unmake", reply=json_member("left"))
+def unmake(name: str, node: str, erase: bool) -> str:
+    """Remove the node's replica from DRBD, and return where its data remains."""
