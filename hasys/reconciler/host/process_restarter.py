@@ -8,6 +8,7 @@ import signal
 from collections.abc import Callable
 from pathlib import Path
 
+from hasys.guard import agent_restart
 from hasys.linux import syscalls
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -52,6 +53,8 @@ class ProcessRestarter:
                     process=role,
                 )
             )
+        if role == "agent":
+            agent_restart.announce(self._run_dir)
         self._send(old, signal.SIGTERM)
         async for elapsed in Attempts(RESTART_TIMEOUT_SECONDS, POLL_SECONDS):
             current = lock.recorded_holder()

@@ -10,6 +10,7 @@ from pathlib import Path
 import anyio
 import pytest
 
+from hasys.guard import agent_restart
 from hasys.model.errors import Refused
 from hasys.monitors.hasys_processes import list_own_processes
 from hasys.reconciler.host.process_restarter import KILL_GRACE_SECONDS, RESTART_TIMEOUT_SECONDS, ProcessRestarter
@@ -61,6 +62,18 @@ async def test_restart_sends_sigterm_and_reports_new_pid(tmp_path: Path) -> None
     node = FakeNode(tmp_path, signal.SIGTERM)
     assert await node.restart() == english("agent.process_replaced", old_pid=OLD.pid, new_pid=NEW.pid)
     assert [number for _, number in node.sent] == [signal.SIGTERM]
+
+
+@pytest.mark.parametrize("role", ["agent", "guard"])
+async def test_restart_of_agent_is_announced_before_the_signal(tmp_path: Path, role: str) -> None:
+    def send(process: ProcessIdentity, number: signal.Signals) -> None:
+        announcements.append(agent_restart.announced_at(tmp_path) > 0)
+        node.write_pid_file(role, NEW)
+
+    node, announcements = FakeNode(tmp_path, None), list[bool]()
+    node.write_pid_file(role, OLD)
+    await ProcessRestarter(tmp_path, send).restart(role)
+    assert announcements == [role == "agent"]
 
 
 async def test_hung_process_is_killed_after_grace_period(tmp_path: Path) -> None:
