@@ -226,10 +226,6 @@ class Agent(Components):
     async def start_all(self) -> None:
         """Start all components. The local addresses are read first, because the other components rely on them."""
         await self.addresses.refresh_with_retry()
-        await self._kinds.load_kinds_with_leftovers()
-        if cached := await to_thread.run_sync(persistent_object_cache.read, self.config.object_cache_file):
-            await self._kinds.load_kinds_of(cached.changes)
-            self._previous.apply(cached)
         node, cache, store = self.node, self.cache, self.store
         collector = Collector(Machine(), (node, *self.config.me.addresses))
         self.start(self.addresses, self._connection_holds, self.queue, self.guard, self.reporter, self.outputs)
@@ -242,7 +238,6 @@ class Agent(Components):
             QuarantineReporter(node, self.quarantine, cache, store.report),
         )
         self.tasks.start_soon(run_until_cancelled, "watch", self._watch_store)
-        self.tasks.start_soon(self._fall_back_to_disk_cache)
         self.tasks.start_soon(self._drills.start)
         self.tasks.start_soon(run_until_cancelled, "runs", self._execute_operations)
 
@@ -262,7 +257,12 @@ class Agent(Components):
         log.warning("no store is reachable; loaded %d group(s) from the disk cache", len(self.cache.groups))
 
     async def _watch_store(self) -> None:
-        """Keep the cache in sync with the store."""
+        """Keep the cache in sync with the store. First load the kinds that the previous agent used."""
+        await self._kinds.load_kinds_with_leftovers()
+        if cached := await to_thread.run_sync(persistent_object_cache.read, self.config.object_cache_file):
+            await self._kinds.load_kinds_of(cached.changes)
+            self._previous.apply(cached)
+        self.tasks.start_soon(self._fall_back_to_disk_cache)
         async for batch in merge_initial_listing(self.store.watch()):
             if self.cache.stale or not self.cache.synced:  # A group that the listing lacked would count as deleted.
                 await self._kinds.load_kinds_of(batch.changes)

@@ -125,10 +125,19 @@ async def no_operations() -> AsyncIterator[pb.Operation]:
 @asynccontextmanager
 async def running_agent(config: NodeConfig) -> AsyncIterator[IdleAgent]:
     sender, batches = anyio.create_memory_object_stream[WatchBatch](math.inf)
-    store = Mock(watch=lambda: batches, watch_operations=no_operations, send=sender.send_nowait)
+    is_watching = anyio.Event()
+
+    def watch() -> AsyncIterator[WatchBatch]:
+        is_watching.set()
+        return batches
+
+    store = Mock(watch=watch, watch_operations=no_operations, send=sender.send_nowait)
     async with sender, batches, anyio.create_task_group() as tasks:
         agent = IdleAgent(config, tasks, store)
         await agent.start_all()
+        assert "GuardConnection" in agent.started
+        assert not agent.replicas.managers, "the guard must not wait for the disk cache or an import"
+        await is_watching.wait()
         yield agent
         tasks.cancel_scope.cancel()
 
