@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import re
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -30,23 +33,27 @@ from hasys.util.role_lock import RoleLock
 
 def remove_package_and_import(lock):
     from hasys.adoption.registry import load_product
+    from hasys.api.schema.kinds import RESOURCES
     from hasys.model.adoption import PRODUCT_NAMES
-    from hasys.reconciler.kind_loader import import_all_kinds
+    from hasys.reconciler.kind_loader import import_kind
 
     assert hasys.__path__ == [os.path.abspath("hasys")]
     os.unlink("hasys")
     before = set(sys.modules)
-    import_all_kinds()
-    for name in PRODUCT_NAMES:
-        load_product(name)
-    print(*sys.modules.keys() - before, flush=True)
+    loads = [(import_kind, kind.field) for kind in RESOURCES.values()] + [(load_product, p) for p in PRODUCT_NAMES]
+    for load, name in loads:  # An import cycle may show only if its module comes first.
+        if not os.fork():
+            load(name)
+            print(*sys.modules.keys() - before, flush=True)
+            os._exit(0)
+        assert not os.wait()[1], name
     os._exit(0)
 
 RoleLock.acquire = remove_package_and_import
 sys.argv = ["hasys", "agent", "run", "--config", sys.argv[1]]
 hasys.__main__.main()
 """
-"""Starts an agent from a link to the package, removes the link, and then imports all that an agent imports late."""
+"""Starts an agent from a link to the package, removes the link, and then imports each late part on its own."""
 UNUSED_BY_ALL = {"asyncpg", "click", "cryptography", "opentelemetry", "pyroute2", "rich", "sqlite3", "unittest"}
 UNUSED_BY_SUPERVISORS = {"_hashlib", "_ssl", "asyncio", "google.protobuf", "grpc"}
 
@@ -58,6 +65,28 @@ def cluster_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     command = [sys.executable, "-m", "hasys", "init", "--cluster", "shop", *members, "--out", directory]
     subprocess.run(command, capture_output=True, check=True)
     return directory
+
+
+@cache
+def modules_at_start(command: str, directory: Path) -> set[str]:
+    arguments = [sys.executable, "-c", SCRIPT, command, str(directory / "node.yaml")]
+    environment = {**os.environ, "HASYS_FIRST": "1"}  # The guard needs no real-time priority here.
+    return set(subprocess.run(arguments, capture_output=True, text=True, check=True, env=environment).stdout.split())
+
+
+@pytest.mark.parametrize(("command", "budget"), [("guard", 145), ("agent", 395)])
+def test_process_stays_within_its_budget_of_modules(cluster_dir: Path, command: str, budget: int) -> None:
+    """A guard must be back within a lease. Run ``bench.startup`` before you raise a budget."""
+    own = sorted(name for name in modules_at_start(command, cluster_dir / "n1") if name.startswith("hasys."))
+    assert len(own) <= budget, own
+
+
+def test_agent_starts_without_the_code_of_any_kind(cluster_dir: Path) -> None:
+    late = re.compile(
+        r"hasys\.(reconciler\.(kinds|replicas\.(postgresql|directory))\.|resources\.\w+\.kind_registration"
+        r"|resources\.postgresql\.(?!interfaces)|resources\.ocf_promotable|directories\.control_protocol)"
+    )
+    assert sorted(filter(late.match, modules_at_start("agent", cluster_dir / "n1"))) == []
 
 
 @pytest.mark.parametrize(
@@ -73,8 +102,7 @@ def cluster_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_process_starts_without_unused_libraries(
     cluster_dir: Path, command: str, member: str, main_module: str, unused: set[str]
 ) -> None:
-    arguments = [sys.executable, "-c", SCRIPT, command, cluster_dir / member / "node.yaml"]
-    loaded = set(subprocess.run(arguments, capture_output=True, text=True, check=True).stdout.split())
+    loaded = modules_at_start(command, cluster_dir / member)
     assert main_module in loaded
     assert not loaded & (UNUSED_BY_ALL | unused)
 
