@@ -36,7 +36,8 @@ def run_editor(path: Path) -> None:
                     editor=program,
                 )
             )
-        status = subprocess.call([os.path.expanduser(program), *arguments, path])
+        # The user decides how long this takes.
+        status = subprocess.call([os.path.expanduser(program), *arguments, path])  # noqa: TID251
     except (OSError, ValueError) as error:
         raise Refused(
             msg(

@@ -36,7 +36,8 @@ def launch(directory: TaskDirectory, *settings: str) -> None:
         unit = f"--unit=hasys-task-{directory.path.name}"
         command = ["systemd-run", "--quiet", "--collect", "--scope", unit, *command]
     with directory.errors_file.open("ab") as errors:
-        runner = subprocess.Popen(
+        # The runner outlives this process.
+        runner = subprocess.Popen(  # noqa: TID251
             command, env=environment, stdin=subprocess.DEVNULL, stdout=errors, stderr=errors, start_new_session=True
         )
     deadline = time.monotonic() + START_SECONDS
@@ -89,7 +90,8 @@ def _run_command(directory: TaskDirectory, task: api.Task, environment: dict[str
     ):
         # A process that inherits an ignored SIGINT could not be cancelled.
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        child = subprocess.Popen(
+        # A task runs until it ends or the user cancels it.
+        child = subprocess.Popen(  # noqa: TID251
             [sys.executable, "-P", "-m", "hasys", *task.spec.arguments],
             cwd=directory.work_dir, env=environment, stdin=stdin, stdout=stdout, stderr=stderr, process_group=0,
         )  # fmt: skip

@@ -270,7 +270,8 @@ class NodesService:
                 )
             )
         devnull, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
-        child = await asyncio.create_subprocess_exec(
+        # A followed log has no end, and the other callers have a timeout.
+        child = await asyncio.create_subprocess_exec(  # noqa: TID251
             *HELPER_COMMAND, *args, stdin=pipe if with_stdin else devnull, stdout=pipe, stderr=devnull
         )
         try:

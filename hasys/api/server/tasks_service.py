@@ -230,7 +230,8 @@ class TasksService:
         directory.write(task)
         log.info("task %s of %s: %r", task.id, task.actor, shlex.join(["hasys", *task.spec.arguments]))
         command = (*LAUNCHER_COMMAND, str(directory.path), str(self._client_settings), str(self._config_file))
-        launcher = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
+        # The task outlives this call.
+        launcher = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)  # noqa: TID251
         threading.Thread(target=launcher.wait, daemon=True).start()  # This avoids a zombie process.
 
 

@@ -137,7 +137,8 @@ class ConsoleMenu:
         # Ctrl-C is for the command alone. Unlike SIG_IGN, a handler is not inherited.
         previous = signal.signal(signal.SIGINT, lambda *_: None)
         try:
-            subprocess.run([sys.executable, "-P", "-m", "hasys", "--context", self._context, *args], check=False)
+            # The command is interactive.
+            subprocess.run([sys.executable, "-P", "-m", "hasys", "--context", self._context, *args], check=False)  # noqa: TID251
         finally:
             signal.signal(signal.SIGINT, previous)
 

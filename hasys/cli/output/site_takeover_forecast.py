@@ -7,7 +7,6 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from subprocess import SubprocessError
 
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
@@ -177,5 +176,5 @@ def _inspect_database(name: str, cluster_name: str, system: str, primary: str) -
                 )
             )
         return LocalReplicaState(asyncio.run(recovery_point(cluster)), primary)
-    except (HasysError, OSError, SubprocessError):
+    except (HasysError, OSError):
         return LocalReplicaState()  # A failed inspection must not block recovery; the loss is reported as unknown.

@@ -63,7 +63,8 @@ def _rescan_loop_device(node: Path) -> None:
 
 def _run(*command: str) -> None:
     with suppress(OSError):  # if the tool is not installed, it manages no device here
-        subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+        # The timeout of this whole program also kills the tool.
+        subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)  # noqa: TID251
 
 
 if __name__ == "__main__":

@@ -250,7 +250,8 @@ def _fallback_fencing_process(config: NodeConfig) -> Iterator[None]:
     Other nodes may start the groups from that moment on.
     """
     command = hasys_command(config, "guard", "stand-in")
-    process = subprocess.Popen(
+    # The stand-in must outlive a failure of this process.
+    process = subprocess.Popen(  # noqa: TID251
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True
     )
     assert process.stdout is not None

@@ -49,7 +49,8 @@ def expose_entry_data_path(entry: QuarantineEntry) -> Iterator[Path]:
         os.chdir(entry.covered_by if os.path.isdir(entry.covered_by) else "/proc")
 
     try:
-        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, preexec_fn=uncover) as child:
+        # The child only holds the namespace until its input is closed.
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, preexec_fn=uncover) as child:  # noqa: TID251
             cwd_fd = os.open(f"/proc/{child.pid}/cwd", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except subprocess.SubprocessError:
         raise Refused(

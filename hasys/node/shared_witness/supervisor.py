@@ -64,7 +64,7 @@ class Pool:
     def __init__(self, *, is_open: bool) -> None:
         self.is_open = is_open
         """Whether new clusters may be added."""
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | None = None  # noqa: TID251
         self.crashed_at = float("-inf")
         self._control: socket.socket | None = None
         self._is_ready = False
@@ -87,7 +87,8 @@ class Pool:
         # With a malloc arena per thread, memory that one store has freed would be lost to the others.
         environment = {**os.environ, registry.WORKER_VARIABLE: "1", "MALLOC_ARENA_MAX": "1"}
         with worker_end:
-            self.process = subprocess.Popen(
+            # The worker is a supervised daemon.
+            self.process = subprocess.Popen(  # noqa: TID251
                 WORKER_COMMAND, stdin=worker_end.fileno(), env=environment, start_new_session=True
             )
 

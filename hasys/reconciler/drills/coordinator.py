@@ -396,7 +396,8 @@ class DrillCoordinator:
         )
         await to_thread.run_sync(ensure_private_directory, self._directory)
         with anyio.CancelScope(shield=True):
-            process = await anyio.open_process(command, stdin=subprocess.PIPE, stderr=None)
+            # The process must have exited before its clones are removed, so it is never abandoned.
+            process = await anyio.open_process(command, stdin=subprocess.PIPE, stderr=None)  # noqa: TID251
         try:
             yield process
         finally:

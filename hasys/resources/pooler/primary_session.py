@@ -137,7 +137,8 @@ async def open_session(database: PooledDatabase, server: Server, pause_timeout: 
     environment["PGOPTIONS"] += f" {_KEEPALIVES} -c client_min_messages=error"
     argv = [*database.cluster.command("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", "-d", _conninfo(database, server)]
     try:
-        psql = await anyio.open_process(argv, env=environment, cwd="/")
+        # The session lasts, and each query has a timeout.
+        psql = await anyio.open_process(argv, env=environment, cwd="/")  # noqa: TID251
     except OSError as e:
         raise UpstreamUnavailable(f"{argv[0]}: {e.strerror}") from None
     try:

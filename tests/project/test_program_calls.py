@@ -1,0 +1,47 @@
+"""Check the rules for calls of other programs that ruff's banned-api cannot express."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests import ROOT
+
+RULES = {
+    "call systemctl through hasys.util.systemd": (
+        r"""(?<!\bin )[\[(]\s*["'](/[\w/]+/)?systemctl["']""",
+        {
+            "adoption/patroni/inspection.py": "the command runs on another node",
+            "lab/booted.py": "the command runs on a machine of the lab",
+            "node/doctor/software_versions.py": "it reads the version like that of any program",
+            "workflows/installation/rollback.py": "the commands run on other nodes",
+            "workflows/membership/node_preparation.py": "the commands are printed for the user",
+        },
+    ),
+    "block a unit with hasys.util.systemd.block_start": (
+        r"ConditionPathExists=!",
+        {"util/systemd.py": "the definition"},
+    ),
+    "pass a timeout, or UNTIL_STALLED for long work": (
+        r"\bNO_TIMEOUT\b|timeout=math\.inf",
+        {
+            "util/commands.py": "the definition",
+            "resources/postgresql/backup/file_server.py": "the server runs until it is cancelled",
+            "resources/postgresql/hung_disk_probe.py": "the probe's return is the sign that the disk responds again",
+            "resources/postgresql/unlogged_table_preservation.py": "psql is idle while the server rebuilds an index",
+            "resources/postgresql/upgrade/catalog_facts.py": "the client is idle while the server analyzes a table",
+            "resources/systemd_unit/driver.py": "the timeouts of the resource and of the unit limit the job",
+            "resources/volume/mounts.py": "the stop of the resource limits the time to flush and to unmount",
+        },
+    ),
+}
+"""Each rule has the pattern of a violation, and the files that are exempt with the reason."""
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_only_the_listed_files_are_exempt(rule: str) -> None:
+    pattern, exempt = RULES[rule]
+    package = ROOT / "hasys"
+    files = (file for file in package.rglob("*.py") if re.search(pattern, file.read_text("utf-8")))
+    assert {file.relative_to(package).as_posix() for file in files} == set(exempt), rule
