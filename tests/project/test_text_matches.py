@@ -43,7 +43,7 @@ FOREIGN_TEXT = frozenset({
     "Cannot assign requested address", "couldn't find command: (/usr/|/s?bin/|[^/\\s]+$)",
     "nowhere to listen|should not run as root",
     "cd .", "exit 0", "-v keepalived", "\\b(pidof|pgrep|ps|is-active|kill|killall|pkill)\\b|\\bstatus k",
-    "read all relay log",
+    "read all relay log", "Cannot set",
     "administrator command", "Reboot is required",
     "Channel ipv([46])\\n\\s+State:\\s+UP",
     "diversion ", "installed ",

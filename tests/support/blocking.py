@@ -11,12 +11,16 @@ from functools import cache
 
 from blockbuster import BlockBusterFunction
 
+from hasys.util import commands
+
 BLOCKING_CALLS = (
     "time.sleep",
     "os.fsync",
     "os.fdatasync",
     "subprocess.Popen.wait",
     "subprocess.Popen.communicate",
+    f"{commands.__name__}.Process.wait",
+    f"{commands.__name__}.Process.lines",
     "socket.getaddrinfo",
 )
 SOCKET_CALLS = ("accept", "connect", "recv", "recvfrom", "sendall")

@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 from blockbuster import BlockingError
 
+from hasys.monitors.host_inventory import run_command
 from hasys.store.log.file_operations import LogDirectory
+from hasys.util import commands
 
 
 @pytest.mark.anyio
@@ -18,3 +20,10 @@ async def test_disk_sync_is_detected_on_event_loop_and_allowed_in_thread(tmp_pat
     with pytest.raises(BlockingError, match=r"os\.fdatasync"):
         disk.sync("entries")
     await asyncio.to_thread(disk.sync, "entries")
+
+
+@pytest.mark.anyio
+async def test_wait_for_a_program_is_detected_on_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(commands, "KILL_TIMEOUT_SECONDS", 0.0)  # The wait for the kill would be detected too.
+    with pytest.raises(BlockingError, match=r"Process\.wait"):
+        run_command(["echo", "on the loop"])

@@ -71,6 +71,11 @@ def test_tail_is_bounded_in_bytes_for_any_output(tmp_path: Path) -> None:
     assert output_files.tail(tmp_path / "none") == ""
 
 
+def test_tail_in_euc_kr_is_readable(tmp_path: Path) -> None:
+    (tmp_path / "log").write_text("시작 실패: 허가 거부", "euc_kr")
+    assert output_files.tail(tmp_path / "log") == "시작 실패: 허가 거부"
+
+
 def test_last_line_skips_empty_lines(tmp_path: Path) -> None:
     file = tmp_path / "log"
     file.write_text("first\nlast \n\n  \n")

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import anyio
 import pytest
+from anyio import to_thread
 
 from hasys.lab.lab import missing
-from hasys.linux import cgroup
+from hasys.linux import cgroup, procfs
 from hasys.linux.procfs import stat
 from hasys.resources.application import process, service_interface
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import TemporaryError
+from hasys.util import async_commands, commands
 from tests.support.lab.application_harness import ApplicationHarness, create_harness, until
 from tests.support.messages import english, pattern
 
@@ -77,3 +80,14 @@ async def test_program_stuck_on_disk_is_abandoned_and_blocks_second_instance(
         await process.start(process.CommandSpec(("true",)), Cgroup(app.cgroup.path), Path("/dev/null"))
     )
     assert stat(pid) is None
+
+
+async def test_timeout_of_a_command_returns_while_it_is_stuck_on_disk(frozen_disk: Path) -> None:
+    argv = ["sh", "-c", 'mkdir "$0"/new; true', str(frozen_disk)]
+    with pytest.raises(commands.CommandTimeout):
+        await async_commands.run(argv, timeout=3)
+    with pytest.raises(commands.CommandHung) as hung:
+        await to_thread.run_sync(partial(commands.run, argv, timeout=3))
+    thaw(frozen_disk)
+    await until(lambda: procfs.started_at(int(hung.value.args[0].arguments["pid"])) is None)
+    assert (await async_commands.run(argv, timeout=60)).status == 0
