@@ -71,7 +71,21 @@ class PolicyChangePlanner:
         if requested is None and not (is_voter and is_supported and self._is_pair_without(name)):
             return None
         self._check_is_pair_without(name if is_voter else "")
-        return record.aim_at(self._validated(requested or Mode(SAFE), name), name)
+        target = self._validated(requested or Mode(SAFE), name)
+        for fault in check_replica_commands(self._machine.list("Command")) if target.policy == SAFE else ():
+            if (group := self._machine.group(fault.ref.group)) and not group.status.assignment.stopped:
+                raise Refused(
+                    msg(
+                        "api.removal_endangers_replica",
+                        "without {node}, the cluster would have the policy safe, under which the service of {name} "
+                        "can lose its data; use 'hasys member replace', or run 'hasys stop {group}', remove {node}, "
+                        "and choose another policy with 'hasys policy set' before you start the group",
+                        node=name,
+                        name=fault.ref,
+                        group=fault.ref.group,
+                    )
+                )
+        return record.aim_at(target, name)
 
     def set_policy(self, requested: Mode) -> PolicyRecord:
         """Plan another policy. A request without settings keeps those of the present policy if it names that one."""

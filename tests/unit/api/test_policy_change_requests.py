@@ -166,10 +166,17 @@ def test_change_to_safe_is_refused_with_a_replica_command(record: PolicyRecord) 
     assert pair.set_policy(Mode("alone-allowed")).target == Mode("alone-allowed")
 
 
-def test_replica_command_blocks_no_recovery() -> None:
-    removal = planner(log_with_replica_command(PolicyRecord(MAJORITY_MODE)), N1, N2, WITNESS).remove("w", None)
+def test_third_voter_stays_while_a_group_with_a_replica_command_runs() -> None:
+    log = log_with_replica_command(PolicyRecord(MAJORITY_MODE))
+    with pytest.raises(Refused, match=pattern("api.removal_endangers_replica", group="web")):
+        planner(log, N1, N2, WITNESS).remove("w", None)
+    assert log.assign(stopped=True, epoch=1).done
+    removal = planner(log, N1, N2, WITNESS).remove("w", None)
     assert removal is not None
     assert removal.target == SAFE_MODE
+
+
+def test_replica_command_blocks_no_recovery() -> None:
     log = log_with_replica_command(PolicyRecord(SAFE_MODE))
     assert not [*check_two_node_replication([role_command("corrected")], log.machine, "safe")]
     assert planner(log, N1, N2).set_policy(SAFE_MODE) == PolicyRecord(SAFE_MODE)
