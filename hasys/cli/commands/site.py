@@ -165,7 +165,8 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
         echo(
             msg(
                 "cli_site.yield_data_warning",
-                "Data that clients wrote there while both sites were serving will be set aside.",
+                "Data that clients wrote there while both sites were serving will be set aside. Promotable OCF "
+                "resources are the exception, and may overwrite it.",
             ),
             err=True,
         )
