@@ -46,6 +46,8 @@ class PromotionRecord:
     elects: bool = False
     faults: Mapping[str, str] = field(default_factory=dict)
     """The error of each instance that reports one."""
+    unfinished: frozenset[str] = frozenset()
+    """The current Standbys that have yet to apply what they received from the last primary."""
     followed_terms: Mapping[str, int] = field(default_factory=dict)
     """The last term in which each instance was current."""
 

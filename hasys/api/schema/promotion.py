@@ -39,6 +39,10 @@ def score_of(instance: pb.PromotableInstance) -> int | None:
     return parse_score(text)
 
 
+def is_demotion(notification: pb.PromotionNotification) -> bool:
+    return (notification.type, notification.operation) == ("post", "demote")
+
+
 def promotion_record_of(status: pb.ResourceStatus) -> PromotionRecord:
     """Return the record of a promotable resource, with the faults that its nodes report."""
     faults = {node: get_prose(copy, "message") for node, copy in status.copies.items() if copy.state == "Broken"}
@@ -48,12 +52,15 @@ def promotion_record_of(status: pb.ResourceStatus) -> PromotionRecord:
 def record_of(promotion: pb.Promotion, faults: dict[str, str] | None = None) -> PromotionRecord:
     """Return the part of the shared state that decisions depend on."""
     instances = promotion.instances
+    current = frozenset(node for node, entry in instances.items() if entry.data == entry.Current)
+    demotion = max((entry.sequence for entry in promotion.notifications if is_demotion(entry)), default=0)
     return PromotionRecord(
         promotion.term,
         promotion.primary,
         promotion.promoted,
         promotion.chosen,
-        current=frozenset(node for node, entry in instances.items() if entry.data == entry.Current),
+        current=current,
+        unfinished=frozenset(node for node in current - {promotion.primary} if instances[node].handled < demotion),
         restarted=frozenset(node for node, entry in instances.items() if entry.data == entry.Restarted),
         scores={node: score for node, entry in instances.items() if (score := score_of(entry)) is not None},
         ballots={node: entry.ballot for node, entry in instances.items()},

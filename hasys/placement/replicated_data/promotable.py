@@ -66,6 +66,14 @@ class Promotable(ReplicatedData):
             )
         return reason and concat(self.name, ": ", reason)
 
+    def explain_unprepared(self, node: str, view: ClusterView) -> str:
+        reason = msg(
+            "promotable.still_applying",
+            "its instance has not applied the last writes of {node} yet",
+            node=self.last_primary,
+        )
+        return concat(self.name, ": ", reason) if node in self._stored.unfinished else ""
+
     def forced_to(self, record: GroupRecord, node: str, view: ClusterView) -> GroupRecord:
         return replace(record, loss_accepted_epoch=record.assignment.epoch + 1)
 

@@ -6,6 +6,7 @@ shared state decides which instances have the data (:mod:`hasys.model.promotion_
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -32,12 +33,14 @@ from hasys.resources.driver import (
     Supervision,
     TemporaryError,
 )
-from hasys.resources.ocf_promotable import shared_state
+from hasys.resources.ocf_promotable import positions, shared_state
 from hasys.resources.ocf_promotable.instance import BARRIER_SECONDS, PROMOTED_CODES, UNPROMOTED_CODES, Instance
 from hasys.resources.ocf_promotable.shared_state import CURRENT, OUTDATED, RESTARTED, notify
 from hasys.resources.ocf_promotable.standbys import Standbys
 from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
 
 ELECTION_RETRY_SECONDS = 1.0
 """The delay between the monitor actions in which a resource agent can choose the next primary."""
@@ -298,7 +301,7 @@ class PromotableDriver(Driver):
         group = self._instance.group
         is_compared = self._state.record.elects or self._service.is_semisynchronous
         voters = set(group.nodes) - group.lost_nodes if is_compared else set()
-        return shared_state.find_unfinished(self._state.value) & {self._node, *voters}
+        return {self._node, *voters} & self._state.record.unfinished
 
     def _find_absent(self) -> set[str]:
         """Return the failed Standbys that may have acknowledged commits which this one never received."""
@@ -474,9 +477,18 @@ class PromotableDriver(Driver):
             return False
         async with instance.control:
             await service.set_fenceable(is_fenceable=False)
+        if instance.group.is_requested:  # After a fault, a Standby that lags is better than none.
+            await self._publish_position()
         # The next primary handles this before its promotion, so there is no need to wait.
         await self._try_to_store(mark_demoted, notify("post", "demote", self._node))
         return True
+
+    async def _publish_position(self) -> None:
+        try:
+            if position := await positions.read_written(self._service):
+                await self._try_to_store(positions.publish(position))
+        except (HasysError, OSError) as error:
+            log.warning("%s: the Standbys cannot wait for the last writes: %s", self._service.ref, error)
 
     async def _try_to_store(self, *changes: shared_state.Change) -> bool:
         """Store changes during a stop, which must also work without the store. Return whether that succeeded."""

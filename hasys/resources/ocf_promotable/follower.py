@@ -11,7 +11,7 @@ import anyio
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.ocf.exit_codes import ExitCode
-from hasys.resources.ocf_promotable import mysql
+from hasys.resources.ocf_promotable import mysql, positions
 from hasys.resources.ocf_promotable.service import NodeServices, PromotableService
 from hasys.resources.ocf_promotable.shared_state import (
     CURRENT,
@@ -29,6 +29,8 @@ GRACE_SECONDS = 10.0
 """The time for which an obstacle can be part of an ordinary change of the primary, and is not reported as a fault."""
 JOIN_SECONDS = 10.0
 """The time for which a successful check counts as evidence that the instance follows the primary."""
+LAST_WRITES_SECONDS = 8.0
+"""The time that the destination of a planned move gets to receive the last writes. A site move waits longer."""
 CATCH_UP_POLLS = 5
 """The number of polls in which a replica must reach a position of its primary to count as keeping up."""
 
@@ -188,6 +190,16 @@ class Follower:
 
     async def finish(self, demotion: pb.PromotionNotification) -> None:
         """Deliver ``post-demote``, and return when the instance has applied what it received or cannot succeed."""
+        if self._may_succeed and not await self._wait_for_last_writes(demotion):
+            lagging = msg(
+                "promotable.lagging",
+                "its instance has not received the last writes of {node}; check its replication, and try again",
+                node=demotion.node,
+            )
+            self.set_obstacle(lagging, is_final=True)
+            await self._withdraw(mark_outdated(self._node), lambda: True)
+            if self._node not in self._state.record.current:
+                return
         while True:
             try:
                 obstacle = await (self._check_relay_log() if self._is_mysql else self._notify(demotion))
@@ -209,6 +221,19 @@ class Follower:
                 if obstacle:
                     await self.give_up_backlog()
                 await self._service.notify(demotion)
+
+    async def _wait_for_last_writes(self, demotion: pb.PromotionNotification) -> bool:
+        """Return False if the demoted primary has published a position that does not arrive in time."""
+        if not (position := positions.find_published(self._state.value, demotion.term)):
+            return True
+        may_be_next = self._services.get_group(self._service.resource).holder in ("", self._node, demotion.node)
+        with anyio.move_on_after(LAST_WRITES_SECONDS if may_be_next else RETRY_SECONDS):  # A query can hang too.
+            while True:
+                with suppress(HasysError, OSError):
+                    if await positions.has_received(self._service, position):
+                        return True
+                await anyio.sleep(POLL_SECONDS)
+        return False
 
     async def give_up_backlog(self) -> None:
         """Keep an unapplied relay log from blocking a promotion that an operator has forced."""

@@ -21,6 +21,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.kinds.ocf_resource import instance_name
+from hasys.api.schema.promotion import is_demotion
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound
 from hasys.ocf.exit_codes import ExitCode
@@ -411,7 +412,7 @@ class Instance:
                 self._is_handling = False
 
     async def _deliver(self, notification: pb.PromotionNotification) -> None:
-        if shared_state.is_demotion(notification) and notification.node != self.node:
+        if is_demotion(notification) and notification.node != self.node:
             await self.follower.finish(notification)  # The next agent repeats this if it is interrupted.
             self.service.update_record(handled=max(notification.sequence, self.service.local.handled))
             return

@@ -46,7 +46,7 @@ class LastPrimary:
         if self._state.record.primary != self._node:
             return set()
         faults = promotion_record_of(self._service.resource.status).faults
-        return shared_state.find_unfinished(self._state.value).intersection(faults)
+        return set(faults) & self._state.record.unfinished
 
     @property
     def is_needed(self) -> bool:

@@ -44,6 +44,8 @@ class GroupState:
     is_in_maintenance: bool = False
     may_move_here: bool = True
     """Whether the group would move to this node without an operator, if it failed on its holder."""
+    is_requested: bool = False
+    """Whether an operator's command made the assignment, so that the group could have stayed where it was."""
 
 
 class SharedState:
@@ -111,16 +113,6 @@ class SharedState:
 def last_sequence(state: pb.Promotion) -> int:
     """Return the sequence number of the latest notification, or 0."""
     return state.notifications[-1].sequence if state.notifications else 0
-
-
-def is_demotion(notification: pb.PromotionNotification) -> bool:
-    return (notification.type, notification.operation) == ("post", "demote")
-
-
-def find_unfinished(state: pb.Promotion) -> set[str]:
-    """Return the current Standbys that have yet to apply what they received from the last primary."""
-    sequence = max((entry.sequence for entry in state.notifications if is_demotion(entry)), default=0)
-    return {node for node in record_of(state).current - {state.primary} if state.instances[node].handled < sequence}
 
 
 def find_absent(state: pb.Promotion, group: GroupState) -> set[str]:

@@ -271,6 +271,23 @@ def test_recovered_instance_applies_what_it_received_and_survives_a_restart() ->
     assert place(sites).assignment.node == "dr1"
 
 
+def test_site_move_waits_until_a_lagging_instance_has_the_last_writes() -> None:
+    def explain_wait() -> str:
+        return next(switchover.list_blockers("busan", sites.view(), groups_run=False), "")
+
+    sites = build(add_promotable, "dr1", is_current=True)
+    sites.stop()
+    demoted = copy_object(sites.stored(SERVER))
+    demoted.ocf_resource.status.promotion.promoted = False
+    demoted.ocf_resource.status.promotion.notifications.add(sequence=1, type="post", operation="demote", node="n1")
+    store_resource(sites, demoted)
+    assert has_message(explain_wait(), "promotable.still_applying", node="n1")
+    change_instance(sites, "dr1", handled=1)
+    assert explain_wait() == ""
+    change_instance(sites, "dr1", data="Outdated")
+    assert has_message(explain_wait(), "promotable.outdated", names="n1")
+
+
 def test_instance_that_never_followed_a_primary_is_not_recovered() -> None:
     sites = build(add_promotable, "dr1", is_current=True)
     change_instance(sites, "dr1", data="Restarted", term=0)

@@ -1,0 +1,64 @@
+"""Compare the replication positions of Redis and MariaDB, so that a planned move loses no write.
+
+An instance counts as current however far it lags, and ``post-demote`` ends its replication. A demoted primary therefore
+publishes its last position, and each Standby waits for that position before it handles the notification.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+
+import anyio
+
+from hasys.api.schema.kinds.ocf_resource import is_standard_agent
+from hasys.ocf.environment import SYSTEM_PATH
+from hasys.resources.ocf_promotable import mysql
+from hasys.resources.ocf_promotable.service import PromotableService
+from hasys.resources.ocf_promotable.shared_state import Change
+from hasys.util import async_commands
+from hasys.v1 import objects_pb2 as pb
+
+_PROPERTY = "hasys-last-position"
+"""The cluster property with a term and the position at which it ended. Earlier versions neither set nor read it."""
+
+
+def publish(position: str) -> Change:
+    return lambda state: state.properties.update({_PROPERTY: f"{state.term} {position}"})
+
+
+def find_published(state: pb.Promotion, term: int) -> str:
+    """Return the last position of the primary of ``term``, or "" if it has published none."""
+    published_term, _, position = state.properties.get(_PROPERTY, "").partition(" ")
+    return position if published_term == str(term) else ""
+
+
+async def read_written(service: PromotableService) -> str:
+    """Return the position of the last write, or "" for another product. Raise ``HasysError`` or ``OSError``."""
+    if service.is_semisynchronous:
+        return (await (await service.create_client()).read_primary()).position
+    is_redis = is_standard_agent(service.resource.spec.agent, ("redis",))
+    return await _query_redis(await service.load_parameters()) if is_redis else ""
+
+
+async def has_received(service: PromotableService, position: str) -> bool:
+    """Return whether this Standby has received the writes up to a position. Raise ``HasysError`` or ``OSError``."""
+    if service.is_semisynchronous:
+        return not mysql.count_missing((await (await service.create_client()).read_status()).received, position)
+    own_stream, _, own_offset = (await read_written(service)).partition(":")
+    stream, _, offset = position.partition(":")
+    return own_stream == stream and int(own_offset) >= int(offset)
+
+
+async def _query_redis(parameters: Mapping[str, str]) -> str:
+    """Return the replication ID and offset, or "" if Redis refuses. Connect as the resource agent does."""
+    config = os.fsdecode(await anyio.Path(parameters.get("config", "")).read_bytes())
+    environment = {"PATH": SYSTEM_PATH}
+    if passwords := re.findall(r"""^[ \t]*requirepass[ \t]+(["']?)(.*?)\1\s*$""", config, re.MULTILINE):
+        environment["REDISCLI_AUTH"] = passwords[-1][1]
+    socket = f"{parameters.get('rundir')}/{parameters.get('socket_name')}"
+    argv = parameters.get("client_bin", "redis-cli"), "-s", socket, "info", "replication"
+    result = await async_commands.run(argv, timeout=mysql.QUERY_TIMEOUT_SECONDS, environment=environment)
+    match = re.search(r"^master_replid:(\w+).*^master_repl_offset:(\d+)", result.stdout, re.MULTILINE | re.DOTALL)
+    return f"{match[1]}:{match[2]}" if match else ""

@@ -1,0 +1,96 @@
+"""Test that a Standby stays eligible in a planned move only if it receives the last writes of the demoted primary."""
+
+from __future__ import annotations
+
+import math
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import anyio
+import pytest
+import trio.testing
+
+from hasys.ocf.exit_codes import ExitCode
+from hasys.resources.ocf_promotable import positions
+from hasys.resources.ocf_promotable.follower import Follower
+from hasys.resources.ocf_promotable.mysql import ReplicaStatus
+from hasys.resources.ocf_promotable.shared_state import GroupState, SharedState
+from hasys.util import async_commands
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message
+
+pytestmark = pytest.mark.anyio
+
+
+@pytest.fixture
+def anyio_backend() -> tuple[str, dict[str, object]]:
+    return "trio", {"clock": trio.testing.MockClock(autojump_threshold=0)}
+
+
+def redis_service() -> AsyncMock:
+    resource = pb.OcfResource(spec={"agent": "ocf:heartbeat:redis"})
+    service = AsyncMock(resource=resource, is_semisynchronous=False, has_lost_processes=False)
+    service.notify.return_value.code = ExitCode.SUCCESS
+    return service
+
+
+@pytest.mark.parametrize(
+    ("lag", "holder", "published_term", "is_eligible"),
+    [
+        pytest.param(0, "n2", 2, True, id="no lag"),
+        pytest.param(5, "n2", 2, True, id="the destination catches up"),
+        pytest.param(5, "", 2, True, id="any node may be the destination of a stopped group"),
+        pytest.param(5, "n3", 2, False, id="another node does not delay the move"),
+        pytest.param(math.inf, "n2", 2, False, id="broken link"),
+        pytest.param(math.inf, "n2", 1, True, id="a failed or older primary has published nothing"),
+    ],
+)
+async def test_standby_waits_for_the_last_position(
+    lag: float, holder: str, published_term: int, is_eligible: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    service, arrives_at = redis_service(), anyio.current_time() + lag
+    promotion = service.resource.status.promotion
+    promotion.term, promotion.primary = published_term, "n1"
+    positions.publish("a:100")(promotion)
+    promotion.term, promotion.instances["n2"].data = 2, pb.PromotableInstance.Current
+
+    async def query(parameters: object) -> str:
+        return "a:100" if anyio.current_time() >= arrives_at else "a:99"
+
+    async def send(request: api_pb2.ChangePromotionRequest) -> api_pb2.ChangePromotionResponse:
+        return api_pb2.ChangePromotionResponse(changed=True, promotion=request.promotion, resource_version=1)
+
+    monkeypatch.setattr(positions, "_query_redis", query)
+    state = SharedState("n2", service.resource, send)
+    follower = Follower(Mock(node="n2", get_group=lambda _: GroupState(holder=holder)), service, state, lambda: False)
+    await follower.finish(pb.PromotionNotification(type="post", operation="demote", node="n1", term=2))
+    assert ("n2" in state.record.successors, service.notify.called) == (is_eligible, is_eligible)
+    assert has_message(follower.fault, "promotable.lagging", node="n1") is not is_eligible
+
+
+@pytest.mark.parametrize(
+    ("output", "has_received"),
+    [
+        ("master_replid:a\r\nmaster_replid2:0\r\nmaster_repl_offset:100\r\n", True),
+        ("master_replid:b\r\nmaster_replid2:a\r\nmaster_repl_offset:500\r\n", False),
+        ("NOAUTH Authentication required.\n", False),
+    ],
+)
+async def test_redis_must_have_the_offset_in_the_same_stream(
+    output: str, has_received: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    service, run = redis_service(), AsyncMock(return_value=SimpleNamespace(stdout=output))
+    service.load_parameters.return_value = {}
+    monkeypatch.setattr(anyio.Path, "read_bytes", AsyncMock(return_value=b'requirepass "a b"\n# requirepass \xb0\n'))
+    monkeypatch.setattr(async_commands, "run", run)
+    assert await positions.has_received(service, "a:100") is has_received
+    assert run.call_args.kwargs["environment"]["REDISCLI_AUTH"] == "a b"
+
+
+@pytest.mark.parametrize(("received", "has_received"), [("0-1-9", False), ("0-1-10", True)])
+async def test_mariadb_need_not_have_applied_what_it_received(received: str, has_received: bool) -> None:
+    service = AsyncMock(is_semisynchronous=True)
+    status = ReplicaStatus({"Using_Gtid": "Slave_Pos", "Gtid_IO_Pos": received, "Slave_Pos": "0-1-1"})
+    service.create_client.return_value.read_status.return_value = status
+    assert await positions.has_received(service, "0-1-10") is has_received
