@@ -64,6 +64,13 @@ def offer_forced_start(group: Group, view: ClusterView) -> str:
     undecided = (data for data in all_data if data.is_undecided)
     if not any(data.explain_loss(node, view) for data in undecided for node in group.nodes_by_priority):
         return ""
+    if not all(data.keeps_diverged_data for data in all_data):  # A wrong guess could not be corrected.
+        return "; " + msg(
+            "placement.choice_overwrites_others",
+            "find the node with the newest data, and run 'hasys failover {group} --force --accept-loss --to NODE'; "
+            "the data of the other nodes is then overwritten",
+            group=group.name,
+        )
     ready = [
         node for node in group.nodes_by_priority if node in view.nodes and condition_of(view.nodes[node], view).is_ready
     ]

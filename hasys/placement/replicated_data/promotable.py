@@ -52,9 +52,6 @@ class Promotable(ReplicatedData):
         record = self._stored
         return node in record.successors | record.restarted and bool(record.followed_terms.get(node))
 
-    def rank_replica(self, node: str) -> tuple[int, ...]:
-        return (self._stored.followed_terms.get(node, 0),)
-
     def explain_loss(self, node: str, view: ClusterView) -> str:
         if self.is_recorded:
             reason = self._stored.find_obstacle(node)

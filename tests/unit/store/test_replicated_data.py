@@ -292,13 +292,13 @@ def test_instance_that_never_followed_a_primary_is_not_recovered() -> None:
     sites = build(add_promotable, "dr1", is_current=True)
     change_instance(sites, "dr1", data="Restarted", term=0)
     assert has_message(recover_site(sites), "takeover_forecast.replica_outdated", group="db", node="dr1")
-    assert place(sites).phase is Phase.BLOCKED
+    assert has_message(place(sites).reason, "placement.choice_overwrites_others")
 
 
-def test_status_offers_to_start_a_restored_group_from_an_instance_that_had_the_data() -> None:
+def test_status_does_not_guess_the_newest_instance_from_a_backup() -> None:
     sites = build(add_promotable, "n2", is_current=False)
     restore(sites)
-    assert has_message(place(sites).reason, "placement.restore_needs_choice", node="n1")
+    assert has_message(place(sites).reason, "placement.choice_overwrites_others", group="db")
 
 
 def test_volume_without_a_record_counts_as_data() -> None:
