@@ -14,6 +14,7 @@ from hasys.comparison.examination import Examiner, Fact, References
 from hasys.comparison.machine import MAX_TEXT_BYTES, Machine
 from hasys.comparison.packages import open_database
 from hasys.comparison.requirements import Requirements
+from hasys.model.value_class import value_class
 from hasys.util import commands
 
 MAX_FACTS = 3000
@@ -21,7 +22,7 @@ MAX_FACTS = 3000
 _READ_TIMEOUT_SECONDS = 5
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GroupRequest:
     """The inputs of the collection for one group."""
 
@@ -30,7 +31,7 @@ class GroupRequest:
     """The keys that any node has discovered."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GroupResult:
     """The facts of one group, and the keys that this node discovered itself."""
 

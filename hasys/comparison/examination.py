@@ -13,7 +13,7 @@ import re
 import stat
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 from hasys.comparison import processes, system_settings
@@ -24,6 +24,7 @@ from hasys.comparison.packages import PackageDatabase, hash_file
 from hasys.comparison.units import read_unit
 from hasys.model.difference_rules import DEFAULT, UNLIMITED
 from hasys.model.errors import ConfigRefused
+from hasys.model.value_class import value_class
 from hasys.util import certificate_validity
 
 MAX_HASHED_BYTES = 512 * 1024 * 1024
@@ -48,7 +49,7 @@ _MAX_WORDS = 2000
 _MAX_MISSING_LIBRARIES = 10
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Fact:
     """The state of a dependency. It has no attributes if the dependency is missing."""
 
@@ -56,7 +57,7 @@ class Fact:
     settings: Mapping[str, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class References:
     """The things that a text mentions. They stay on this machine, unless they turn out to be dependencies."""
 
@@ -74,7 +75,7 @@ class References:
         return References(tuple(find_paths(text)), tuple(set(_LOCALE.findall(text))), words, tuple(users))
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class FileContent:
     """The result of reading a file."""
 

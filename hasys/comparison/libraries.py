@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import re
 import struct
-from dataclasses import dataclass
 from typing import BinaryIO
 
 from hasys.comparison.machine import Machine, open_without_blocking
+from hasys.model.value_class import value_class
 
 _LOAD, _DYNAMIC = 1, 2
 """The types of ELF segments."""
@@ -19,7 +19,7 @@ _DEFAULT_DIRECTORIES = ("/lib64", "/usr/lib64", "/lib", "/usr/lib")
 _CACHED_PATH = re.compile(rb"(?<=\0)/[!-~]+\.so[!-~]*(?=\0)")
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ElfFile:
     """The dynamic linking information of an ELF file."""
 
@@ -29,7 +29,7 @@ class ElfFile:
     search_path: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Libraries:
     """The libraries that a program loads at its start, directly or through other libraries."""
 

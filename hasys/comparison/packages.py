@@ -7,10 +7,10 @@ import re
 import shutil
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from dataclasses import dataclass
 from functools import cache, cached_property
 
 from hasys.comparison.machine import Machine, open_without_blocking
+from hasys.model.value_class import value_class
 from hasys.util import commands
 
 DPKG_STATUS, DPKG_INFO = "/var/lib/dpkg/status", "/var/lib/dpkg/info"
@@ -28,7 +28,7 @@ _ALGORITHMS = {32: "md5", 40: "sha1", 64: "sha256", 128: "sha512"}
 """The hash algorithms of package databases, by the length of their digests."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Package:
     """An installed package."""
 

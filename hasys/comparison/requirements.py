@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import fields
 
+from hasys.model.value_class import value_class
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Invocation:
     """A command that a resource or a monitor runs."""
 
@@ -24,7 +25,7 @@ class Invocation:
         )
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Requirements:
     """The things that the specs of resources name. Adding two of them combines them."""
 

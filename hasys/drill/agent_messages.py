@@ -6,10 +6,10 @@ The field names and each class's ``WIRE_NAME``, or else its own name, are part o
 from __future__ import annotations
 
 import sys
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import TypeAlias
 
+from hasys.model.value_class import value_class
 from hasys.util import dataclass_json
 
 
@@ -24,7 +24,7 @@ class Outcome(StrEnum):
     """A step that it depends on did not come up."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Step:
     """The result of one resource or monitor."""
 
@@ -37,14 +37,14 @@ class Step:
     message: str = ""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Cloned:
     """A clone pass has finished."""
 
     files: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Failure:
     """The process has failed. ``text`` is a one-line error message for the user."""
 
@@ -53,7 +53,7 @@ class Failure:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Finished:
     """The drill has finished, and all steps have been reported."""
 

@@ -15,12 +15,12 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 
 from hasys.directories.paths import METADATA_DIR
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
+from hasys.model.value_class import value_class
 
 CLONE_SUBDIR = f"{METADATA_DIR}/drill"
 """The location of the clone inside the directory itself, where it is hidden and on the same file system."""
@@ -35,7 +35,7 @@ _SKIPPED_TYPES = (stat.S_IFSOCK, stat.S_IFBLK, stat.S_IFCHR)
 """File types that are not cloned. A cloned socket would have no listener, and devices belong to the machine."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class _FileVersion:
     """The identity of a file or directory at the time it was cloned."""
 

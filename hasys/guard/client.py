@@ -16,7 +16,6 @@ import contextlib
 import dataclasses
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -32,6 +31,7 @@ from hasys.lease.holder_actions import StaleEpoch as StaleEpoch
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, TimedOut, Unavailable
 from hasys.model.network_faults import InterfaceFault
+from hasys.model.value_class import value_class
 
 MAX_EVENTS = 1024
 """The maximum number of unread events. One more means that the agent has stopped reading, and ends the connection."""
@@ -45,7 +45,7 @@ class ReleaseBlocked(Refused):
     """Something of the group is still running or still on an interface. The message names it."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Permitted:
     """The group may start its resources at this epoch and planned version. Its addresses are already unblocked."""
 
@@ -53,7 +53,7 @@ class Permitted:
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Revoked:
     """The guard is fencing or has fenced the group at this epoch. The agent must not touch its resources again."""
 
@@ -62,7 +62,7 @@ class Revoked:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class OverrideStarted:
     """The group is held by a quorum override at this epoch.
 
@@ -76,7 +76,7 @@ class OverrideStarted:
     """Whether the two-node policy started the override instead of an operator."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class OverrideEnded:
     """The quorum override of this epoch has ended, so the assignment applies again."""
 
@@ -84,7 +84,7 @@ class OverrideEnded:
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class FenceReportAvailable:
     """The guard has a new :class:`FenceReport`."""
 
@@ -99,7 +99,7 @@ EVENT_TYPES: Mapping[str, type[GuardEvent]] = {
 """The event classes by their wire names. The field names of each class are the JSON keys of the event."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GuardSnapshot:
     """The guard's state at the time that the agent connected, which the agent uses to adopt running groups."""
 

@@ -13,17 +13,18 @@ docs/development/decisions/0049, and the simulation in tests/sim/grants runs thi
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Enum, auto
 
 from hasys.config import SAFE
 from hasys.config.policy_mode import DISARMED, LEASES, TOKENS, Mode
+from hasys.model.value_class import value_class
 
 SAFE_MODE, MAJORITY_MODE = Mode(SAFE), Mode()
 TOKENS_MODE, LEASES_MODE = Mode(SAFE, TOKENS), Mode(stage=LEASES)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class PolicyRecord:
     """The replicated state of a cluster's policy."""
 

@@ -7,10 +7,11 @@ the agents act on it, an adoption ends in the same way whether or not the comman
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 
 PRODUCT_NAMES = ("keepalived", "pacemaker", "patroni")
 NODES_COMPARED_SETTING = "nodesCompared"
@@ -61,7 +62,7 @@ _ADOPTION_STEPS = (P.PAUSING, P.TAKING_OVER, P.STOPPING)
 _REVERSAL_STEPS = (P.STARTING, P.DETACHING, P.RESUMING)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GroupAdoption:
     """What placement knows about the adoption of one group."""
 
@@ -92,7 +93,7 @@ def explain_handover(group: str, product: str, phase: AdoptionPhase, pending: Se
     return msg("adoption.handing_back", "{group} is being handed back to {product}", group=group, product=product)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class AdoptionProgress:
     """The state of one adoption, which covers all groups that came from the same installation of a product."""
 

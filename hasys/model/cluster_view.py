@@ -23,6 +23,7 @@ from hasys.model.operation_requests import OperationType as OperationType
 from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
 from hasys.model.promotion_record import PromotionRecord
 from hasys.model.timing import Timing
+from hasys.model.value_class import value_class
 
 
 class Role(StrEnum):
@@ -44,7 +45,7 @@ class ResourceState(StrEnum):
     UNKNOWN = "Unknown"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Fencing:
     """The configuration for powering off a node through a fence agent."""
 
@@ -57,7 +58,7 @@ class Fencing:
     record: FencingRecord = field(default_factory=FencingRecord)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class NodeObservation:
     """What this leader has observed about a node, mostly from the latest keep-alive of its guard."""
 
@@ -131,7 +132,7 @@ class NodeObservation:
     """The time at which ``connected`` or ``needed`` last changed. None if neither has changed under this leader."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Node:
     """A member of the cluster, with its stored record and the leader's observations."""
 
@@ -163,7 +164,7 @@ class Node:
         return replace(self, seen=seen)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Candidate:
     """A node that may run a group. Candidates are ranked by highest priority, then by name."""
 
@@ -175,7 +176,7 @@ class Candidate:
     """Whether the group may move here automatically. None means that it may if the node is at the primary site."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Resource:
     """A resource, as its agent last reported it."""
 
@@ -204,7 +205,7 @@ class Resource:
         return f"{self.kind}/{self.name}"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class FailoverLimit:
     """A limit on automatic failovers that keeps a group from flapping between nodes. Times are in seconds."""
 
@@ -214,7 +215,7 @@ class FailoverLimit:
     """The time from the last failover until the group may fail over automatically again."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class DirectoryReplica:
     """A node's last report about its replica of a group's directories."""
 
@@ -232,7 +233,7 @@ class DirectoryReplica:
     """The nodes in ``remote_followers`` that are too far behind to catch up during a graceful stop."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class DatabaseReplica:
     """A node's last report about its replica of a PostgreSQL database."""
 
@@ -242,7 +243,7 @@ class DatabaseReplica:
     """The node reports this only while the record names no primary."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class PlacementRules:
     """The groups to which a group yields. See :mod:`hasys.placement.group_rules`."""
 
@@ -266,7 +267,7 @@ MAX_FAULT_TIMES = 8
 """The number of entries kept in :attr:`GroupObservation.fault_times`."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GroupObservation:
     """The state of a group that only this leader knows and that is not stored."""
 
@@ -310,7 +311,7 @@ class GroupObservation:
     """
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Group:
     """A group, with its spec, the reports of its nodes, its stored record and the leader's observations."""
 

@@ -9,16 +9,17 @@ The field names, and the class names of the changes, match the protobuf schema a
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.value_class import value_class
 
 UNKNOWN_SYSTEM = "unknown"
 """The system identifier of a restored database that had not run yet at the time of the backup, but may have since."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class DatabaseHistory:
     """What the files of a replica say about its past. After a restore, this shows which replica is the newest."""
 
@@ -32,7 +33,7 @@ class DatabaseHistory:
     """Whether hasys allocated the timeline on which it last wrote."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class StandbySet:
     """The standbys that may take over, and the number of them that must have a commit before it is acknowledged."""
 
@@ -61,7 +62,7 @@ class StandbySet:
         return Pair("", floor, self.names, self.acknowledgements)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class MajorVersionChange:
     """The last upgrade or rollback of a database. :mod:`hasys.model.major_version_change` has the rules."""
 
@@ -78,7 +79,7 @@ class MajorVersionChange:
     """The nodes on which the previous instance has every commit from before the upgrade."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ReplicaRecord:
     """The replication state that the store records for one database."""
 
@@ -157,7 +158,7 @@ class ReplicaRecord:
         return not self.system or node in (self.primary, self.partner)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Begin:
     """A request to allocate a timeline number for a replica that is about to be promoted."""
 
@@ -165,7 +166,7 @@ class Begin:
     """The highest timeline in the replica's files. The replica may have been promoted outside hasys."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Lead:
     """A request to make a promoted replica the only authoritative one.
 
@@ -177,7 +178,7 @@ class Lead:
     floor: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Pair:
     """A request to replace the standbys that may take over.
 
@@ -191,12 +192,12 @@ class Pair:
     acknowledgements: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Seal:
     """A request by one of the record's ``standbys`` that all standbys disconnect from the primary."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Claim:
     """A request to make one of the record's ``standbys`` the only standby that may be promoted.
 
@@ -204,7 +205,7 @@ class Claim:
     """
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Replace:
     """A request to replace the database with restored data, which only the requesting node has.
 

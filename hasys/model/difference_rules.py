@@ -8,10 +8,11 @@ a newer package on the Standby is harmless, and an older one may be unable to re
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.package_versions import compare_versions
+from hasys.model.value_class import value_class
 
 PRIVATE_PREFIX = "#"
 """Marks the value of a setting as a digest."""
@@ -24,7 +25,7 @@ _MEMORY_TOLERANCE = 0.9
 """Machines of the same size report slightly different amounts of memory."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class NodeFact:
     """The state of one dependency on one node."""
 
@@ -37,7 +38,7 @@ class NodeFact:
         return self.attributes.get(name, "")
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Assessment:
     """The description of one difference."""
 

@@ -12,11 +12,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import Any
 
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
+from hasys.model.value_class import value_class
 
 PRIMARY, UP_TO_DATE = "Primary", "UpToDate"
 STAND_ALONE = "StandAlone"
@@ -55,7 +56,7 @@ class StatusParseError(HasysError):
     """DRBD's output could not be parsed. The message says which output."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Peer:
     """The remote end of one DRBD connection."""
 
@@ -90,7 +91,7 @@ class Peer:
         return self.name or msg("drbd_status.unnamed_peer", "the other node")
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Volume:
     """One replicated device, as seen from this node."""
 

@@ -11,10 +11,10 @@ an exception.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from enum import StrEnum
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 
 
 class Severity(StrEnum):
@@ -28,7 +28,7 @@ class Severity(StrEnum):
     """A service is down or unprotected, and an operator must act."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class EventReason:
     """One entry of the catalog."""
 

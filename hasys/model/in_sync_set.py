@@ -15,11 +15,12 @@ fields. They must not change.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from typing import TypeAlias
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.value_class import value_class
 
 NO_TIMELINE = "own"
 """The timeline in the name of a backup directory whose files were never part of a replica."""
@@ -40,7 +41,7 @@ RESYNCING = "it is brought up to date"
 _NONE = msg("in_sync_set.no_node", "none")
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class CopySet:
     """The in-sync set of one group's directories."""
 
@@ -125,7 +126,7 @@ class CopySet:
         return replace(self, members={node: ""}, permitted=node, lossy=True, kept=False, generation=generation)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ReplicaMetadata:
     """The metadata of a replica, stored on the replica's own file system. Without metadata there is no replica."""
 
@@ -184,7 +185,7 @@ class ReplicaMetadata:
         return node in self.newest_in_sync_set(record).in_sync_nodes({node: incarnation}) and not self.joining
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Begin:
     """A request to become the primary, made once the group is assigned to the node and its guard permits the start.
 
@@ -203,7 +204,7 @@ class Begin:
     """Whether this node took over under ``gateway`` or ``arbiter``, so that the other acknowledged nothing alone."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Add:
     """A request to add a replica that has all changes to the in-sync set."""
 
@@ -211,7 +212,7 @@ class Add:
     life: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Drop:
     """A request to remove replicas from the in-sync set, so that writes stop waiting for them.
 
@@ -221,7 +222,7 @@ class Drop:
     nodes: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Settle:
     """A request that only increments the in-sync set's generation, to invalidate all earlier unanswered requests."""
 
@@ -229,7 +230,7 @@ class Settle:
     """The new generation must also exceed this value."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Report:
     """A report of an in-sync set that the primary decided without the store and saved on its own disk.
 
@@ -244,7 +245,7 @@ class Report:
     """
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GiveBack:
     """A request to give up ownership of the in-sync set, so that another node may become primary.
 

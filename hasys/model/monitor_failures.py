@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import StrEnum
+
+from hasys.model.value_class import value_class
 
 
 class MonitorAction(StrEnum):
@@ -16,7 +17,7 @@ class MonitorAction(StrEnum):
     """The node is healthy, but another node is preferred."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class MonitorFailure:
     """The failure of one monitor on one node."""
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import StrEnum
 
 from hasys.model.coded_messages import concat, msg, node_text
 from hasys.model.placement_records import OperationRecord, OperationState
+from hasys.model.value_class import value_class
 
 COMMAND_FILE_REASON = "command file "
 """The beginning of the reason of an operation that a command file has requested."""
@@ -36,7 +37,7 @@ class OperationType(StrEnum):
     """Requested by the leader, not by an operator."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Operation:
     """An unfinished request that the leader carries out, such as a failover, a fence or a process restart."""
 

@@ -16,6 +16,7 @@ from zlib import crc32
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import CopySet
+from hasys.model.value_class import value_class
 
 RECOVERY_JUMP = 1_000_000_000
 """A restore or a site takeover advances log indexes, terms and epochs by this much, past any that were lost."""
@@ -51,7 +52,7 @@ class Phase(StrEnum):
     BLOCKED = "Blocked"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Reboot:
     """A pending reboot of a node, recorded when a group with ``rebootFailedNode`` fails over from it."""
 
@@ -172,7 +173,7 @@ class Assignment:
         return replace(self, attempt=self.attempt + 1, retry_step=step, cause=cause, operation=operation)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GroupFailureRecord:
     """The reason why a group could not run on a node, and the number of consecutive failures."""
 
@@ -181,7 +182,7 @@ class GroupFailureRecord:
     count: int = 1
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class NodeRecord:
     """The stored state of a node."""
 
@@ -215,7 +216,7 @@ class NodeRecord:
     """Who put the node in maintenance mode, and why. Empty if it is not in maintenance mode."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class FencingRecord:
     """The progress of fencing a node through a fence agent."""
 
@@ -225,7 +226,7 @@ class FencingRecord:
     """Why the last attempt failed. If this is set, an operator must act."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class GroupRecord:
     """The stored state of a group."""
 
@@ -313,7 +314,7 @@ class OperationState(StrEnum):
     FAILED = "Failed"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class OperationRecord:
     """The stored progress of an operation."""
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+
+from hasys.model.value_class import value_class
 
 ACTIVE_STATES = ("active", "reloading", "refreshing")
 TRANSITION_STATES = ("activating", "deactivating")
@@ -19,7 +20,7 @@ _CONTROLLERS = frozenset((
 ))  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class UnitStatus:
     """The properties of a unit as systemd reports them, indexed by property name.
 

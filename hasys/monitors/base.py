@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from hasys.model.coded_messages import join_texts, msg
+from hasys.model.value_class import value_class
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class CheckResult:
     """The result of running a check once."""
 
@@ -55,7 +56,7 @@ class Check(ABC):
 SpecWithBounds = mpb.TrafficMonitor | mpb.ScriptMonitor | mpb.ProcessCountMonitor
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class CheckContext:
     """The dependencies from which a check is created."""
 

@@ -10,7 +10,7 @@ import json
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Any, ClassVar
 
 import anyio
@@ -18,6 +18,7 @@ from anyio.abc import ByteStream
 from anyio.streams.buffered import BufferedByteReceiveStream
 
 from hasys.model.coded_messages import join_texts, msg
+from hasys.model.value_class import value_class
 
 TIMEOUT_SECONDS = 5.0
 """The time limit for one reply. It is generous, because an overloaded machine must not cause a failover."""
@@ -27,7 +28,7 @@ IP_VERSIONS = (4, 6)
 _PROTOCOL_ERRORS = (anyio.BrokenResourceError, anyio.IncompleteRead, anyio.DelimiterNotFound, TimeoutError, ValueError)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class BgpState:
     """The result of one query of the daemon."""
 

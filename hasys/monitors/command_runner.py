@@ -11,7 +11,6 @@ import contextlib
 import os
 import signal
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 import anyio
@@ -21,6 +20,7 @@ from hasys.linux.cgroup_migration import move_until_none_left
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.output_decoding import decode_output
+from hasys.model.value_class import value_class
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec
@@ -34,7 +34,7 @@ _DISCARD_OUTPUT = CommandSpec(("/bin/sh", "-c", "exec 3</proc/self/fd/1 >/dev/nu
 """Drains its own output pipe until the last writer has closed it. A daemon would block once the pipe is full."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class CommandResult:
     """The exit code and output of a finished command."""
 

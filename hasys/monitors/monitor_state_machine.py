@@ -16,10 +16,10 @@ alert and takes no other action.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import StrEnum
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 from hasys.monitors.base import CheckResult
 
 MIN_STABLE_SECONDS = 60.0
@@ -54,7 +54,7 @@ class FailureAction(StrEnum):
     PREFER = "Prefer"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class RestartPolicy:
     """The rules for repairing a failure by restarting on the same node. Durations are in seconds."""
 
@@ -71,7 +71,7 @@ class RestartPolicy:
         return max(MIN_STABLE_SECONDS, 10 * self.start_time)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class EvaluationPolicy:
     """The rules for evaluating the check results of one monitor. Durations are in seconds."""
 
@@ -81,7 +81,7 @@ class EvaluationPolicy:
     restart_policy: RestartPolicy = RestartPolicy()
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Verdict:
     """The state of a monitor after a check result has been evaluated."""
 

@@ -27,6 +27,7 @@ from hasys.model import compat
 from hasys.model.arp import ArpClaim
 from hasys.model.coded_messages import msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.value_class import value_class
 from hasys.monitors import default_gateways
 from hasys.monitors.interface_health import InterfaceHealth, Neighbor
 from hasys.resources.virtual_ip.addresses import AddressTable
@@ -48,7 +49,7 @@ PROBE_TIMEOUT_SECONDS = 0.1
 """How long to wait for the reply to a single probe. The reply comes from the kernel of a host on the same link."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class MonitoredNetworks:
     """The interfaces that this node's groups depend on, and the addresses needed to probe them."""
 

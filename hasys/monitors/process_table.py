@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import time
-from dataclasses import dataclass
 
 import anyio
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 from hasys.monitors.threads import SerialThreadRunner
 
 CACHE_SECONDS = 0.15
@@ -22,7 +22,7 @@ _NO_FINGERPRINT = b""
 """A fingerprint that matches no process, so that the next scan reads the entry again."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ProcessInfo:
     """A running process."""
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 
 import anyio
 
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
+from hasys.model.value_class import value_class
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.monitor_state_machine import (
     CheckResultEvaluator,
@@ -34,7 +34,7 @@ _ACTION_NAMES = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class CheckSchedule:
     """The interval and timeout of a check, in seconds."""
 
@@ -44,7 +44,7 @@ class CheckSchedule:
     """Whether the first check runs before the next multiple of the interval."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class MonitorCallbacks:
     """The callbacks through which a :class:`MonitorTask` reports results and acts on them."""
 

@@ -7,10 +7,10 @@ reverse: a resource stops when no resource that depends on it is left. The funct
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from enum import Enum, auto
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 
 
 class StepState(Enum):
@@ -26,7 +26,7 @@ class StepState(Enum):
     """The step did not come up or has failed permanently. Parts of it may still exist."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Step:
     """One resource in the start order."""
 

@@ -10,6 +10,7 @@ from typing import ClassVar, TypeAlias
 
 from hasys.model.cluster_view import ResourceState
 from hasys.model.errors import HasysError
+from hasys.model.value_class import value_class
 
 State = ResourceState
 """The resource states of the public API."""
@@ -36,7 +37,7 @@ class Supervision(Enum):
     """The group or the node is in maintenance mode. No service is restarted."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class AddressTarget:
     """An address, without a prefix length, that the resource may add to an interface."""
 
@@ -46,7 +47,7 @@ class AddressTarget:
     """The virtual MAC address, or "" if the address uses that of the interface."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class CgroupTarget:
     """The absolute path of a cgroup in which the resource may run processes."""
 
@@ -65,21 +66,21 @@ class MountTarget:
     """The kernel's disk sequence number, as in :class:`hasys.linux.disks.device.Disk`."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class FuseTarget:
     """A mount point at which a process of the resource may serve a FUSE file system."""
 
     point: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class StopTarget:
     """The marker of something that only the resource's stop command undoes (:mod:`hasys.util.stop_markers`)."""
 
     path: str
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class SharedAddressTarget:
     """A fence target for a farm address that the resource may add to ``lo``.
 
@@ -95,7 +96,7 @@ class SharedAddressTarget:
     balanced: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class RelayTarget:
     """A fence target for a farm address that the resource may add to an interface and answer ARP for there.
 
@@ -113,7 +114,7 @@ FenceTarget: TypeAlias = (
 """Something that a resource may leave on the machine and that the guard must be able to undo."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ResourceCondition:
     """The current status of a resource on this node."""
 
@@ -144,7 +145,7 @@ class ResourceCondition:
         return replace(self, **changes)  # type: ignore[arg-type]
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ResourceInstance:
     """The identity of a resource on one node under one assignment epoch."""
 
@@ -154,7 +155,7 @@ class ResourceInstance:
     epoch: int
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class DriverContext:
     """The services that the reconciler provides to a driver."""
 

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import os
 import time
-from dataclasses import dataclass
 from pathlib import Path
 
 import anyio
@@ -24,6 +23,7 @@ from hasys.model.errors import Refused
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.output_decoding import decode_output
 from hasys.model.text_file_decoding import decode
+from hasys.model.value_class import value_class
 from hasys.util import async_commands, commands
 from hasys.util.async_commands import MAX_OUTPUT_BYTES
 from hasys.util.files import check_private
@@ -40,7 +40,7 @@ class FenceFailed(Exception):
     """The node was not fenced. The message is a single line for the user."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class AgentResult:
     """The exit status and output of one run of a fence agent."""
 

@@ -10,7 +10,6 @@ import logging
 import os
 import re
 import time
-from dataclasses import dataclass
 from pathlib import Path
 
 import anyio
@@ -18,6 +17,7 @@ import anyio
 from hasys.api.schema import fence_levels
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.value_class import value_class
 from hasys.resources import fence_agent
 from hasys.resources.fence_agent import AgentResult, FenceFailed
 from hasys.v1 import objects_pb2 as pb
@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 _ACTION = re.compile(r"""<action\s[^>]*?\bname=["'](\w+)""")
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Device:
     """A fence device whose agent is installed and whose secrets have been read."""
 

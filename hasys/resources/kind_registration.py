@@ -11,6 +11,7 @@ import anyio
 from hasys.api.schema.kinds.base import Resource, ResourceKind, ResourceT
 from hasys.comparison.requirements import Requirements
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 
 if TYPE_CHECKING:
@@ -48,7 +49,7 @@ class NodeServices:
         return self[key] if key in self._services else None
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class PreflightContext:
     """The inputs of a preflight check, which tests whether one resource could start on this node."""
 
@@ -61,7 +62,7 @@ class PreflightContext:
     """The resources of the group that start before this one."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class DrillSandbox:
     """The dependencies of one driver inside the sandbox of a drill."""
 

@@ -8,10 +8,10 @@ data replicas by the store's replica record.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
 
 from hasys.api.schema.kinds import Resource
 from hasys.model.coded_messages import concat, join_texts
+from hasys.model.value_class import value_class
 from hasys.resources.kind_registration import NodeServices, PreflightContext
 from hasys.resources.registry import implementation_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
@@ -19,7 +19,7 @@ from hasys.resources.volume.mounts import MountManager
 from hasys.v1 import objects_pb2 as pb
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Preflight:
     """The preflight checks of one node."""
 

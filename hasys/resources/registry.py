@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
 from functools import cache
 from pkgutil import resolve_name
 from typing import Any
 
 from hasys.api.schema.kinds import Resource, resource_kind
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, CompositeCgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -59,7 +59,7 @@ async def _raise_store_unavailable(request: api_pb2.SaveFileRequest) -> None:
     raise TemporaryError(msg("resource.no_store", "the store is not available"))
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class DriverFactory:
     """A factory for drivers, with the dependencies that they share. ``base`` is the root cgroup of this node."""
 

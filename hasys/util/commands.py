@@ -18,7 +18,6 @@ import threading
 import time
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from itertools import takewhile
 from typing import IO, TypedDict, Unpack
 
@@ -27,6 +26,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.output_decoding import decode_output
+from hasys.model.value_class import value_class
 
 Argv = Sequence[str | os.PathLike[str]]
 
@@ -100,7 +100,7 @@ class Options(TypedDict, total=False):
     """Identifies the commands that would hang for the same reason. The default is the command line."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Result:
     """The exit status and the output of a program."""
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 import logging
 import os
 import time
-from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
 
+from hasys.model.value_class import value_class
 from hasys.util.files import PUBLIC_MODE, replace_file
 
 log = logging.getLogger(__name__)
@@ -28,7 +28,7 @@ class GroupState(StrEnum):
     """The group is starting, stopping or absent. This state has no file."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class StateRecord:
     """A state and the ``time.monotonic`` at which the group entered it."""
 

@@ -15,13 +15,14 @@ import os
 import shutil
 import time
 from collections.abc import Collection, Mapping
-from dataclasses import asdict, dataclass, fields, replace
+from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any
 
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
+from hasys.model.value_class import value_class
 from hasys.util import commands
 from hasys.util.files import replace_file, sync_directory
 
@@ -33,7 +34,7 @@ class NoSpace(Refused):
     """The data does not fit into the quarantine. The caller must leave it untouched and report this error."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Origin:
     """Where quarantined data came from, and why it was taken out of use."""
 
@@ -47,7 +48,7 @@ class Origin:
     """One clause for the administrator, such as "its timeline diverged from that of n1"."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class QuarantineEntry:
     """The record of one set of files that hasys took out of use and keeps until an administrator deletes it."""
 

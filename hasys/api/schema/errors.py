@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from string import punctuation
 from typing import Any
 from urllib.parse import quote, unquote
@@ -17,6 +16,7 @@ from hasys.model.coded_messages import concat, encode_codes, join_texts, msg, re
 from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.message_codes import Code
+from hasys.model.value_class import value_class
 from hasys.v1 import api_pb2
 
 FAULTS = "hasys-faults-bin"
@@ -42,7 +42,7 @@ _MAX_TRAILERS_BYTES = 7_000
 """Codes are added only while the text, the faults and the codes together stay below this size."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Fault:
     """One validation error in an input."""
 

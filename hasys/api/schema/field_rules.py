@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
@@ -15,6 +14,7 @@ from google.protobuf.message_factory import GetMessageClass
 from hasys.api.schema.protobuf_time_conversion import format_duration, nanoseconds, parse_duration
 from hasys.api.schema.string_formats import FORMAT_CHECKS
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 from hasys.v1 import rules_pb2
 
 DEFAULT_MAX_CHARS = 16 * 1024
@@ -30,7 +30,7 @@ _INTEGERS = (
 )  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class FieldInfo:
     """One field of a message, with its rule in parsed form."""
 

@@ -13,6 +13,7 @@ from typing import TypeAlias
 import yaml
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 
 MAX_DEPTH = 24
 """The maximum nesting depth, which exceeds that of any hasys object."""
@@ -60,7 +61,7 @@ class YamlSyntaxError(Exception):
         self.message = message
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Scalar:
     """A scalar value. ``plain`` means unquoted, so that ``5`` is a number and ``true`` is a boolean."""
 
@@ -69,7 +70,7 @@ class Scalar:
     plain: bool
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class YamlMapping:
     """A mapping, in source order. Keys that occur again are listed in ``duplicates``."""
 
@@ -80,7 +81,7 @@ class YamlMapping:
     duplicates: list[tuple[str, int]] = field(default_factory=list)
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class YamlList:
     """A sequence of values."""
 

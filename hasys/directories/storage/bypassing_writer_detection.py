@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux.disks import process_holders
@@ -17,6 +16,7 @@ from hasys.model import mount_table as model_mount_table
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.directory_exclusions import Excluded, directory_exclusion, parse_exclusions
 from hasys.model.mount_table import Mount
+from hasys.model.value_class import value_class
 
 MAX_NAMED_PROCESSES = 3
 """The maximum number of processes that a message names."""
@@ -85,7 +85,7 @@ def describe_bind_mounts(directories: Mapping[str, Collection[str]], table: Sequ
     return ""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class _Location:
     """The location of a directory on its file system."""
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 import ctypes
 import os
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 from struct import Struct
 
 from hasys.linux import procfs
 from hasys.linux.procfs import boot_id
+from hasys.model.value_class import value_class
 from hasys.util import dataclass_json
 from hasys.util.files import replace_file
 
@@ -32,7 +33,7 @@ _STATX_BTIME, _BTIME_OFFSET, _TIME = 0x800, 80, Struct("=qI")
 """The mask bit, the offset and the layout of ``stx_btime``."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class _IncarnationState:
     """The contents of the state file. The field names are stored in it."""
 

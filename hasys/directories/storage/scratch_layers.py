@@ -18,12 +18,12 @@ import stat
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.directories.fuse import mount as fuse
 from hasys.directories.storage import standby_read_only_mount
 from hasys.linux import selinux
+from hasys.model.value_class import value_class
 from hasys.util import dataclass_json
 from hasys.util.package_holds import PackageHolds
 
@@ -36,7 +36,7 @@ _METADATA_ONLY = "trusted.overlay.metacopy"
 """The attribute of a file in the upper directory whose owner or mode has changed, but not its content."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class OfferedDirectory:
     """A replicated directory over which a layer may be mounted."""
 
@@ -46,7 +46,7 @@ class OfferedDirectory:
     hidden: bool
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Layer:
     """The changes that were made in a directory while a layer covered it."""
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 
 import anyio
 from google.protobuf.message import Message
@@ -15,6 +15,7 @@ from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.api.schema.prose_fields import clear_codes_if_too_large, set_prose
 from hasys.model.errors import Unavailable, Unknown
 from hasys.model.log_format import escape_to_one_line
+from hasys.model.value_class import value_class
 from hasys.store.limits import MAX_REPORTED_EVENT_BYTES
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
@@ -34,7 +35,7 @@ POLICY_TIMEOUT_SECONDS = 3.0
 PROMOTION_TIMEOUT_SECONDS = 3.0
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class WatchBatch:
     """An ordered set of changes that are applied together."""
 
@@ -62,7 +63,7 @@ async def merge_initial_listing(batches: AsyncIterator[WatchBatch]) -> AsyncIter
             yield complete
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class AgentReport:
     """The observations that this node sends to the store in one request."""
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum, auto
 
 from hasys.guard.client import OverrideStarted
+from hasys.model.value_class import value_class
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -20,7 +20,7 @@ class DesiredRole(Enum):
     """Remove everything of the group from this node."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class DesiredState:
     """The desired role of this node for a group, with the details needed to carry it out."""
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Resource
+from hasys.model.value_class import value_class
 from hasys.reconciler.cluster.batched_report_sender import Reporter
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.guard.address_filter_registration import AddressRegistrar
@@ -19,7 +19,7 @@ from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.util.group_state_files import GroupState
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class NodeContext:
     """The components of the agent that a group reconciler uses. The agent creates one instance."""
 

@@ -23,6 +23,7 @@ from hasys.linux.netlink import Link
 from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import concat, join_texts
 from hasys.model.placement_records import Phase
+from hasys.model.value_class import value_class
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.guard.connection import GuardConnection
 from hasys.resources.adoption_records import RuntimeRecords
@@ -42,7 +43,7 @@ CATCH_UP_SECONDS = 3.0
 """The time that the cache gets to catch up with a leader that has returned."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class RoleDependencies:
     """The parts of the agent on which the follower depends."""
 

@@ -20,6 +20,7 @@ from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import farm_of
+from hasys.model.value_class import value_class
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import CheckContext
 from hasys.monitors.check_factory import CheckFactory, check_schedule, evaluation_policy, with_defaults
@@ -50,7 +51,7 @@ _SUSPENDED = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class MonitorDependencies:
     """The parts of the agent on which the monitor manager depends."""
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
@@ -19,6 +18,7 @@ from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.coded_messages import msg, program_output
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.value_class import value_class
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec
@@ -34,7 +34,7 @@ ORPHAN_POLL_SECONDS = 0.05
 """The interval between checks of a ``send`` command that an earlier agent started."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Move:
     """A planned move of a group."""
 

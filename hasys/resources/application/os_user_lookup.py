@@ -8,19 +8,19 @@ from __future__ import annotations
 
 import os
 import pwd
-from dataclasses import dataclass
 
 import anyio
 from anyio import to_thread
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 from hasys.resources.driver import PermanentError, TemporaryError
 
 LOOKUP_TIMEOUT_SECONDS = 5.0
 """The timeout for one query to the user database."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Account:
     """A user account on this machine."""
 

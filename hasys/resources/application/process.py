@@ -14,7 +14,7 @@ import select
 import shutil
 import signal
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 import anyio
@@ -23,6 +23,7 @@ from anyio import to_thread
 from hasys.linux import syscalls
 from hasys.linux.procfs import started_at, stat
 from hasys.model.coded_messages import concat, msg
+from hasys.model.value_class import value_class
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.os_user_lookup import Account, AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError
@@ -52,7 +53,7 @@ REAP_TIMEOUT_SECONDS = 5.0
 _CATCHABLE_SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class CommandSpec:
     """A command line with its user, working directory and environment."""
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Callable
-from dataclasses import dataclass
 
 import anyio
 from anyio import to_thread
@@ -15,6 +14,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.service_not_ready_detection import is_temporarily_not_ready
+from hasys.model.value_class import value_class
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import (
@@ -41,7 +41,7 @@ RECEIVED = "received"
 """The state in the runtime record while the cgroup holds an incoming migration, which has not been started."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ScriptConfig:
     """The scripts and timing of a scripted service, from its manifest."""
 
@@ -56,7 +56,7 @@ class ScriptConfig:
     """A function that removes files left by a crashed machine that would break the start. It may block."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class _ScriptFailure:
     """The result of a script that did not succeed."""
 

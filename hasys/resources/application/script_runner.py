@@ -5,18 +5,18 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
-from dataclasses import dataclass
 from pathlib import Path
 
 import anyio
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec, Process
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ScriptResult:
     """The outcome of a script. ``code`` is None if the script timed out and was killed."""
 

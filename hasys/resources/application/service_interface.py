@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
 import anyio
 
 from hasys.model.farm_names import farm_of
+from hasys.model.value_class import value_class
 from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files
@@ -30,7 +30,7 @@ class StartFailed(Exception):
         self.code = code
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ServiceExit:
     """The unrequested exit of a service."""
 
@@ -40,7 +40,7 @@ class ServiceExit:
     """Whether another program, such as a package's maintainer script, may have stopped the service on purpose."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ServiceStatus:
     """The status of a service whose processes are alive."""
 
@@ -51,7 +51,7 @@ class ServiceStatus:
     """Whether the service runs but may not be serving clients."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ServicePaths:
     """The cgroups, runtime record and output file of one resource on this node."""
 

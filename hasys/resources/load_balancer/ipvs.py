@@ -11,7 +11,7 @@ import struct
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from anyio import to_thread
 
 from hasys.model.coded_messages import msg
+from hasys.model.value_class import value_class
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.util import late_libraries
 from hasys.util.async_commands import CommandRunner
@@ -68,7 +69,7 @@ class Forwarding(StrEnum):
     DIRECT = "Direct"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class BackendConfig:
     """The settings of one real server."""
 
@@ -77,7 +78,7 @@ class BackendConfig:
     forwarding: Forwarding
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class VirtualService:
     """The settings and real servers of one virtual service."""
 

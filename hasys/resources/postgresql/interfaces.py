@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import StrEnum
 from typing import Protocol
 
@@ -10,6 +10,7 @@ import anyio
 
 from hasys.model.database_replica_record import Change, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
+from hasys.model.value_class import value_class
 
 RETRY_SECONDS = 0.1
 """The delay before a request to the store is retried."""
@@ -40,7 +41,7 @@ class ReplicaRecordStore(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Peer:
     """Another node of the group."""
 
@@ -85,7 +86,7 @@ class ReplicaState(StrEnum):
     """The replica cannot continue without intervention. The message says why and what to do."""
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class ReplicaStatus:
     """The status of a replica.
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from pathlib import Path
 
 from hasys.linux import cgroup
 from hasys.model.coded_messages import concat, msg
 from hasys.model.unit_status import UnitStatus, parse_units
+from hasys.model.value_class import value_class
 from hasys.resources.driver import TemporaryError
 from hasys.util import systemd
 from hasys.util.async_commands import CommandRunner
@@ -49,7 +50,7 @@ def node_unit_name(instance: str, parent_cgroup: str = "") -> str:
     return unit if unit.endswith(".service") else f"hasys-{instance}.service"
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class Systemctl:
     """The ``systemctl`` and ``journalctl`` operations that a SystemdUnit needs."""
 

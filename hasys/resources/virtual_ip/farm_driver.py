@@ -13,7 +13,6 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 import anyio
@@ -23,6 +22,7 @@ from hasys.linux.netlink import ETHERNET, Link
 from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import is_instance, multicast_mac
+from hasys.model.value_class import value_class
 from hasys.resources import spec_defaults
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, SharedAddressTarget, State, TemporaryError
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
@@ -40,7 +40,7 @@ CONNTRACK_WARNING_RATIO = 0.8
 NETFILTER_SYSCTL_DIR = Path("/proc/sys/net/netfilter")
 
 
-@dataclass(frozen=True, slots=True)
+@value_class
 class FarmSettings:
     """The properties of a farm that its virtual IP drivers need."""
 
