@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from hasys.config import NodeConfig
+from hasys.guard import agent_restart
 from hasys.guard.client import GuardUnavailable, connect
 from hasys.model.coded_messages import msg
 from hasys.node.installation.systemd_unit_installer import role_unit_name
@@ -17,6 +18,7 @@ _FENCE_TIMEOUT_SECONDS = 120.0
 
 def restart_agent(config: NodeConfig) -> None:
     """Restart the agent, which adopts the running resources and tries the failed ones again."""
+    agent_restart.announce(config.run_dir)
     systemd.restart(role_unit_name(config, "agent"))
 
 
