@@ -19,6 +19,8 @@ if IS_GUARD:
     if "HASYS_FIRST" not in os.environ:
         with suppress(OSError):
             os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+elif sys.argv[1:3] == ["agent", "run"]:
+    gc.set_threshold(500_000)  # Imports leave little garbage. The agent lowers this when it has started.
 
 
 def main() -> None:

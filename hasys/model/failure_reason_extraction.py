@@ -14,8 +14,8 @@ from hasys.model.coded_messages import program_output
 TAIL_LINES = 6
 """The number of trailing lines to consider."""
 MAX_LINE_CHARS = 200
-_OS_ERROR = re.compile("|".join(sorted({re.escape(os.strerror(number)) for number in errno.errorcode})))
-"""Matches the messages of system errors, such as ``No space left on device``."""
+_OS_ERRORS = frozenset(map(os.strerror, errno.errorcode))
+"""The messages of system errors, such as ``No space left on device``."""
 _ERROR_KEYWORDS = re.compile(
     r"error|fatal|emerg|panic|fail|cannot|can't|could not|unable|denied|refused|invalid|not found|unexpected",
     re.IGNORECASE,
@@ -30,4 +30,4 @@ def best_error_line(output: str) -> str:
 
 
 def _score_error_line(line: str) -> int:
-    return 2 if _OS_ERROR.search(line) else 1 if _ERROR_KEYWORDS.search(line) else 0
+    return 2 if any(error in line for error in _OS_ERRORS) else 1 if _ERROR_KEYWORDS.search(line) else 0
