@@ -29,7 +29,7 @@ from hasys.resources.driver import Driver, DriverContext, FenceTarget, Permanent
 from hasys.resources.kind_registration import Implementation
 from hasys.util.async_commands import CommandRunner
 from hasys.util.commands import CommandHung
-from hasys.util.files import PUBLIC_MODE, replace_file
+from hasys.util.files import PUBLIC_MODE, lock_directory, replace_file
 from hasys.util.install_hints import install_command
 from hasys.v1 import objects_pb2 as pb
 
@@ -243,8 +243,9 @@ class SmbExporter(ShareExporter):
         self._write_include_file()
 
     def _write_include_file(self) -> None:
-        files = sorted(self._file.parent.glob("*.conf"))
-        replace_file(self._index_file, "".join(f"include = {file}\n" for file in files).encode(), PUBLIC_MODE)
+        with lock_directory(self._file.parent):  # The shares of several groups start and stop at the same time.
+            files = sorted(self._file.parent.glob("*.conf"))
+            replace_file(self._index_file, "".join(f"include = {file}\n" for file in files).encode(), PUBLIC_MODE)
 
 
 class ShareDriver(Driver):

@@ -10,8 +10,11 @@ from pathlib import Path
 import pytest
 
 from hasys.model import mount_table
+from hasys.model.errors import Refused
+from hasys.resources import share
 from hasys.resources.driver import PermanentError
 from hasys.resources.share import NfsExporter
+from hasys.util.files import exclusive_lock, replace_file
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio
@@ -68,3 +71,18 @@ async def test_server_that_moves_with_share_expires_no_clients(
 
 async def _missing_program(*_argv: str) -> str:
     raise PermanentError("not installed")
+
+
+def test_smb_shares_do_not_rewrite_their_index_concurrently(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def replace_if_locked(path: Path, content: bytes, mode: int) -> None:
+        if path.name == "smb.conf":
+            with pytest.raises(Refused), exclusive_lock(tmp_path / "smb", "another share holds the lock"):
+                pass
+        replace_file(path, content, mode)
+
+    monkeypatch.setattr(share, "replace_file", replace_if_locked)
+    first, second = (share.SmbExporter(pb.ShareSpec(path="/srv"), group, "files", tmp_path) for group in "ab")
+    first._write_config()
+    second._write_config()
+    first._remove_config()
+    assert (tmp_path / "smb.conf").read_text() == f"include = {tmp_path}/smb/b.files.conf\n"
