@@ -12,7 +12,6 @@ import re
 import shlex
 import shutil
 import sys
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -29,6 +28,7 @@ from hasys.node.shared_witness.registry import WORKER_VARIABLE
 from hasys.util import commands, dataclass_json, systemd
 from hasys.util.files import ensure_private_directory, sync_directory
 from hasys.util.install_hints import DNF, detect_package_manager
+from hasys.util.waiting import Attempts
 
 REBOOT_REQUIRED_FILES = (Path("/run/reboot-required"), Path("/run/reboot-needed"))
 """The files with which packages request a reboot on Debian and on SUSE."""
@@ -106,9 +106,9 @@ class Job:
 
     def wait(self) -> JobReport:
         """Return the report once the job has ended, or after a limited time."""
-        deadline = time.monotonic() + node_jobs.WAIT_SECONDS
-        while (report := self.report()).is_running and time.monotonic() < deadline:
-            time.sleep(_POLL_SECONDS)
+        for _ in Attempts(node_jobs.WAIT_SECONDS, _POLL_SECONDS):
+            if not (report := self.report()).is_running:
+                break
         return report
 
     def report(self) -> JobReport:

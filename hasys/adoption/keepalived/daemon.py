@@ -10,7 +10,6 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from hasys.adoption import units
-from hasys.adoption.commands import wait_until
 from hasys.adoption.keepalived import handover_config
 from hasys.adoption.keepalived.installation import Installation, addresses_of, local_addresses
 from hasys.linux.netlink import RouteNetlink
@@ -18,6 +17,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util import systemd
 from hasys.util.files import replace_file
+from hasys.util.waiting import wait_until
 
 MASTER_TIMEOUT_SECONDS = 90.0
 """How long keepalived may take to become MASTER. It needs three advertisement intervals, after its checks pass."""
@@ -34,7 +34,7 @@ def kill(unit: str) -> None:
         for pid in pids:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
-    if not wait_until(lambda: not units.is_active(unit), EXIT_TIMEOUT_SECONDS):
+    if not wait_until(lambda: not units.is_active(unit), EXIT_TIMEOUT_SECONDS, 0.1):
         raise Refused(msg("adopt_keepalived.still_active", "{unit} is still active", unit=unit))
     systemd.control("reset-failed", "--", unit, check=False)
 
@@ -78,7 +78,7 @@ def start_for_handover(unit: str, installation: Installation, held: Collection[s
     def is_master() -> bool:
         return local_addresses() >= set(placeholders)
 
-    wait_until(lambda: is_master() or not units.is_active(unit), MASTER_TIMEOUT_SECONDS)
+    wait_until(lambda: is_master() or not units.is_active(unit), MASTER_TIMEOUT_SECONDS, 0.1)
     if not is_master():
         raise Refused(
             msg(
@@ -108,7 +108,7 @@ def resume(unit: str, installation: Installation, held: Collection[str]) -> None
         _write(installation.handover_config, handover_config.render_redirect(installation.config), 0o600)
         with suppress(ProcessLookupError):
             os.kill(main, signal.SIGHUP)
-        if not wait_until(_are_placeholders_gone, EXIT_TIMEOUT_SECONDS):
+        if not wait_until(_are_placeholders_gone, EXIT_TIMEOUT_SECONDS, 0.1):
             raise Refused(
                 msg(
                     "adopt_keepalived.not_reloaded",

@@ -10,7 +10,6 @@ The mode is set together with a marker. hasys ends only a maintenance mode that 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 
@@ -24,6 +23,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util import systemd
 from hasys.util.files import replace_file
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.5
@@ -229,17 +229,14 @@ class Pacemaker(Product):
 
 def _wait(explain: Callable[[], str]) -> None:
     """Wait until ``explain`` returns "". At the timeout, raise ``Refused`` with its last result or error."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while True:
+    for _ in Attempts(WAIT_SECONDS, POLL_SECONDS):
         try:
             if not (reason := explain()):
                 return
             error = Refused(reason)
         except Refused as failure:  # Pacemaker's tools fail while its daemons start or elect a DC.
             error = failure
-        if time.monotonic() >= deadline:
-            raise error
-        time.sleep(POLL_SECONDS)
+    raise error
 
 
 def _is_online(status: ClusterStatus, name: str) -> bool:

@@ -27,6 +27,7 @@ from hasys.resources.postgresql.server import find_postmasters
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
 from hasys.resources.postgresql.slots import files as slot_files
 from hasys.util import systemd
+from hasys.util.waiting import wait_until
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.1
@@ -57,11 +58,8 @@ class Patroni(Product):
 
 
 def _wait_until(condition: Callable[[], object], timeout: float, error: str, interval: float = POLL_SECONDS) -> None:
-    deadline = time.monotonic() + timeout
-    while not condition():
-        if time.monotonic() > deadline:
-            raise Refused(error)
-        time.sleep(interval)
+    if not wait_until(condition, timeout, interval):
+        raise Refused(error)
 
 
 class _LocalMember:
@@ -158,8 +156,8 @@ class _LocalMember:
             self.stop()  # The health checks must not wait for the other nodes to stop.
             raise
         if is_on(dynamic.get("synchronous_mode")) and not self._is_holder:
-            with suppress(Refused):  # Patroni may have reasons to choose none.
-                _wait_until(self._has_synchronous_standby, 3 * loop_wait + 5, "", 3 * POLL_SECONDS)
+            # Patroni may have reasons to choose none.
+            wait_until(self._has_synchronous_standby, 3 * loop_wait + 5, 3 * POLL_SECONDS)
 
     def _check_slots(self, dynamic: Mapping[str, Any]) -> None:
         """Check that Patroni would keep every slot. The consumer of a dropped slot misses changes for good."""

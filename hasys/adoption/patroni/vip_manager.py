@@ -15,13 +15,13 @@ from pathlib import Path
 import yaml
 
 from hasys.adoption import units
-from hasys.adoption.commands import wait_until
 from hasys.adoption.patroni.installation import find_active_units, read_unit
 from hasys.linux.netlink import IFA_F_PERMANENT, InterfaceAddress, RouteNetlink
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.util import commands, systemd
+from hasys.util.waiting import wait_until
 
 IP_TIMEOUT_SECONDS = 60.0
 LOOPBACK_LIFETIME_SECONDS = 4
@@ -71,7 +71,7 @@ def start_on_leader(manager: VipManager) -> None:
     commands.run(["ip", "address", "replace", address, "dev", "lo", *lifetime], timeout=IP_TIMEOUT_SECONDS)
     try:
         systemd.control("start", "--", manager.unit)
-        wait_until(lambda: bool(_find_assignments(address) - before), LOOPBACK_LIFETIME_SECONDS)
+        wait_until(lambda: bool(_find_assignments(address) - before), LOOPBACK_LIFETIME_SECONDS, 0.1)
     finally:
         commands.run(["ip", "address", "flush", "dev", "lo", "to", address], timeout=IP_TIMEOUT_SECONDS, check=False)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -22,10 +21,10 @@ from hasys.resources.postgresql.atomic_file_io import read_file, rewrite_keeping
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME
 from hasys.resources.systemd_unit.driver import remove_drop_in
 from hasys.util import systemd
+from hasys.util.waiting import wait_until
 
 RELEASE_TIMEOUT_SECONDS = 120.0
 """The time that the agent gets to release the data of a deleted group."""
-POLL_SECONDS = 0.1
 POSTGRESQL_CONFIG_DIR = Path("/etc/postgresql")
 
 _POSTGRESQL_UNIT = re.compile(r"postgresql@(\d+)-(.+)\.service")
@@ -140,10 +139,5 @@ def _is_database_managed(cluster: str) -> bool:
 
 def _wait_for_release(name: str, is_managed: Callable[[], bool]) -> None:
     """Wait for the agent, which releases replicas after the group is gone and does not report when it has finished."""
-    deadline = time.monotonic() + RELEASE_TIMEOUT_SECONDS
-    while is_managed():
-        if time.monotonic() > deadline:
-            raise Refused(
-                msg("unprotect.not_released", "the agent has not released {name}; see 'hasys logs'", name=name)
-            )
-        time.sleep(POLL_SECONDS)
+    if not wait_until(lambda: not is_managed(), RELEASE_TIMEOUT_SECONDS, 0.1):
+        raise Refused(msg("unprotect.not_released", "the agent has not released {name}; see 'hasys logs'", name=name))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from hasys.node.shared_witness import registry as states
 from hasys.node.shared_witness import service
 from hasys.node.shared_witness.registry import Registry, explain_unshareable, tcp_endpoints
 from hasys.util import systemd
+from hasys.util.waiting import Attempts, wait_until
 from hasys.workflows.progress import ProgressCallback
 
 _POLL_SECONDS = 1.0
@@ -104,7 +104,10 @@ def share(
         )
         return
     if conflicts:  # Once the worker has tried to start the store, it can take over within a fraction of a second.
-        service.wait_until(lambda: any(s.name == names[0] and s.state != states.STARTING for s in registry.statuses()))
+        wait_until(
+            lambda: any(s.name == names[0] and s.state != states.STARTING for s in registry.statuses()),
+            service.TIMEOUT_SECONDS,
+        )
     for other in conflicts:
         systemd_unit_installer.remove_units(other, on_progress, unit_dir)
     for name in dict.fromkeys(names):
@@ -117,7 +120,9 @@ def share(
 def wait_until_served(name: str) -> None:
     """Wait until the store of a cluster is running. Raises ``Refused`` with the reason if it does not start."""
     registry, absent = Registry(), states.ClusterStatus()
-    if not service.wait_until(lambda: (s := registry.published().get(name, absent)).pid and s.state != states.FAILED):
+    if not wait_until(
+        lambda: (s := registry.published().get(name, absent)).pid and s.state != states.FAILED, service.TIMEOUT_SECONDS
+    ):
         status = registry.published().get(name, absent)
         raise Refused(
             msg(
@@ -163,21 +168,19 @@ def restart_after_upgrade(
         on_progress(msg("shared_witness.would_restart", "{unit} would be restarted", unit=service.UNIT))
         return True
     restarter.verify_installation()
-    deadline = time.monotonic() + restarter.HEALTH_TIMEOUT_SECONDS
-    while True:
+    for _ in Attempts(restarter.HEALTH_TIMEOUT_SECONDS, _POLL_SECONDS):
         voting = {s.name for s in registry.statuses() if s.state in (states.READY, states.DEGRADED)}
         if not (names := find_dependent_clusters({n: c for n, c in registry.configs().items() if n in voting})):
             break
-        if time.monotonic() > deadline:
-            raise TimedOut(
-                msg(
-                    "shared_witness.renew_timed_out",
-                    "the shared witness still runs the previous version, because {names} would lose quorum; run "
-                    "'hasys renew' when their nodes are back",
-                    names=", ".join(names),
-                )
+    else:
+        raise TimedOut(
+            msg(
+                "shared_witness.renew_timed_out",
+                "the shared witness still runs the previous version, because {names} would lose quorum; run "
+                "'hasys renew' when their nodes are back",
+                names=", ".join(names),
             )
-        time.sleep(_POLL_SECONDS)
+        )
     systemd.restart(service.UNIT)
     on_progress(msg("shared_witness.restarted", "{unit} restarted", unit=service.UNIT))
     return True

@@ -17,7 +17,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, NotFound, Refused
 from hasys.node import paths as node_paths
 from hasys.util import dataclass_json
-from hasys.util.files import lock_directory, read_or_empty, sync_directory
+from hasys.util.files import lock_directory, read_or_empty, replace_symlink, sync_directory
 from hasys.util.role_lock import RoleLock
 
 DIRECTORY_VARIABLE = "HASYS_WITNESS_DIR"
@@ -133,11 +133,7 @@ class Registry:
 
     def write_link(self, name: str, path: Path) -> None:
         """Create or replace a link. The service restarts the store of a link that was replaced."""
-        staged = self.directory / f".{name}.new"
-        staged.unlink(missing_ok=True)
-        staged.symlink_to(path)
-        staged.replace(self.directory / name)
-        sync_directory(self.directory)
+        replace_symlink(self.directory / name, path)
 
     def remove(self, name: str) -> None:
         (self.directory / name).unlink(missing_ok=True)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import shlex
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 from hasys.model.coded_messages import msg
@@ -13,12 +11,12 @@ from hasys.model.errors import TimedOut
 from hasys.node.installation import unit_files
 from hasys.node.shared_witness.registry import Registry
 from hasys.util import systemd
+from hasys.util.waiting import wait_until
 from hasys.workflows.progress import ProgressCallback
 
 UNIT = "hasys-witnesses.service"
 """The name has no second hyphen, so it cannot be the unit of a member."""
 TIMEOUT_SECONDS = 30.0
-_POLL_SECONDS = 0.1
 
 
 def render_unit() -> str:
@@ -63,21 +61,11 @@ def write_unit(unit_dir: Path, on_warning: ProgressCallback) -> None:
     unit_files.write_units({UNIT: render_unit()}, unit_dir, Registry().directory, on_warning)
 
 
-def wait_until(condition: Callable[[], object]) -> bool:
-    """Wait for the service to act, and return whether ``condition`` became true in time."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            return False
-        time.sleep(_POLL_SECONDS)
-    return True
-
-
 def unregister(name: str, unit_dir: Path, on_progress: ProgressCallback) -> None:
     """Stop serving a cluster, and remove the unit with the last one. Raises ``Refused`` or ``TimedOut``."""
     registry = Registry()
     registry.remove(name)
-    if not wait_until(lambda: name not in registry.published()):
+    if not wait_until(lambda: name not in registry.published(), TIMEOUT_SECONDS):
         raise TimedOut(
             msg(
                 "shared_witness.stop_timeout",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -15,6 +16,7 @@ from hasys.guard import client as guard
 from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError, TimedOut, Unavailable, Unknown
 from hasys.util import commands, systemd
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
 from hasys.workflows.progress import ProgressCallback
@@ -87,8 +89,8 @@ async def _drain_or_wait_for_fence(config: NodeConfig, on_progress: ProgressCall
     The guard stops next, so nothing would end the programs of a group whose lease is still valid now. In a two-node
     cluster, a lease does not end with the majority.
     """
-    clock, deadline = asyncio.get_running_loop().time, None
-    while True:
+    attempts = Attempts(math.inf, _POLL_SECONDS)
+    async for _ in attempts:
         try:
             return await _drain_node(config, on_progress)
         except (Unavailable, Unknown) as error:
@@ -97,10 +99,12 @@ async def _drain_or_wait_for_fence(config: NodeConfig, on_progress: ProgressCall
             leases: list[float] = []
             with suppress(HasysError):
                 leases = await _read_remaining_leases(config)
-            if not leases or (deadline is not None and clock() > deadline):
+            if not leases:
                 raise
-            deadline = deadline or clock() + max(leases) + _TIMEOUT_MARGIN_SECONDS
-        await asyncio.sleep(_POLL_SECONDS)
+            if attempts.timeout == math.inf:
+                attempts.end_in(max(leases) + _TIMEOUT_MARGIN_SECONDS)
+            last_error = error
+    raise last_error
 
 
 async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:

@@ -6,7 +6,6 @@ import os
 import platform
 import re
 import shutil
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -158,14 +157,6 @@ def read_status(resource: str, device: str) -> Volume:
         return run_unchecked(*argv)
 
     return anyio.run(drbd.read_volume, resource, device, run_command, drbd.DrbdPaths())
-
-
-def poll(timeout: float) -> Iterator[None]:
-    """Yield once per iteration of a polling loop, until ``timeout`` seconds have passed."""
-    deadline = time.monotonic() + timeout
-    while time.monotonic() < deadline:
-        yield
-        time.sleep(POLL_SECONDS)
 
 
 # ---------------------------------------------------------------- disks

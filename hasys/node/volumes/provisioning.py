@@ -17,6 +17,7 @@ from hasys.model.errors import Refused
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.util import systemd
 from hasys.util.files import PUBLIC_MODE, replace_file
+from hasys.util.waiting import Attempts
 
 CONNECT_TIMEOUT_SECONDS = 40.0
 """How long the two nodes may take to connect."""
@@ -140,8 +141,7 @@ def initialize_first_replica(plan: VolumePlan) -> None:
 
 def demote(plan: VolumePlan) -> None:
     """Make the replica Secondary as soon as no process has the device open. Raises :class:`Refused`."""
-    output = ""
-    for _ in volumes_host.poll(DEMOTE_TIMEOUT_SECONDS):
+    for _ in Attempts(DEMOTE_TIMEOUT_SECONDS, volumes_host.POLL_SECONDS):
         code, output = volumes_host.run_unchecked("drbdadm", "secondary", plan.name)
         if not code:
             return
@@ -157,7 +157,7 @@ def demote(plan: VolumePlan) -> None:
 
 def _wait_for_peer(plan: VolumePlan) -> Volume:
     """Wait until the two nodes are connected, and return the volume's status. Raises :class:`Refused`."""
-    for _ in volumes_host.poll(CONNECT_TIMEOUT_SECONDS):
+    for _ in Attempts(CONNECT_TIMEOUT_SECONDS, volumes_host.POLL_SECONDS):
         volume = volumes_host.read_status(plan.name, plan.device)
         if volume.peers and volume.peers[0].is_connected and volume.peers[0].disk != "DUnknown":
             return volume

@@ -34,6 +34,7 @@ from hasys.resources.postgresql.server_log import CollectorLog
 from hasys.resources.postgresql.settings import FALLBACK_DATABASE
 from hasys.resources.postgresql.sql_session import QueryFailed, Session, session_settings
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
+from hasys.util.waiting import Attempts
 
 POLL_SECONDS = 0.01
 """The interval between checks for readiness."""
@@ -392,8 +393,10 @@ class PostgresServer:
         Raise ``TemporaryError`` if a server does not exit.
         """
         await self.kill()
-        deadline, signalled = anyio.current_time() + FOREIGN_STOP_SECONDS, set[int]()
-        while pids := await self.cluster.threads.run(find_postmasters, self.cluster.data):
+        signalled = set[int]()
+        async for _ in Attempts(FOREIGN_STOP_SECONDS, 0.1):
+            if not (pids := await self.cluster.threads.run(find_postmasters, self.cluster.data)):
+                break
             if not signalled:
                 await self.cluster.threads.run(
                     distribution_unit.disable, self.cluster.config.parent, self.cluster.units
@@ -409,16 +412,15 @@ class PostgresServer:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGINT)
             signalled.update(pids)
-            if anyio.current_time() > deadline:
-                raise TemporaryError(
-                    msg(
-                        "postgresql.postmaster_not_exiting",
-                        "postmaster {pid} is using {path} and does not exit",
-                        pid=pids[0],
-                        path=self.cluster.data,
-                    )
+        else:
+            raise TemporaryError(
+                msg(
+                    "postgresql.postmaster_not_exiting",
+                    "postmaster {pid} is using {path} and does not exit",
+                    pid=pids[0],
+                    path=self.cluster.data,
                 )
-            await anyio.sleep(0.1)
+            )
         await self.cluster.threads.run(self._remove_lock_files)
 
     def _remove_lock_files(self) -> None:

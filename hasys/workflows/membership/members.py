@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
@@ -14,6 +13,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.placement_records import NodeState, Phase
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.membership.group_nodes import (
@@ -36,7 +36,6 @@ DRAIN_TIMEOUT_SECONDS = 600.0
 """Time limit for the groups to move to other nodes."""
 RELEASE_TIMEOUT_SECONDS = 60.0
 """Time limit for this node to release everything of the groups that have moved."""
-_POLL_SECONDS = 0.2
 _RUNNING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 
 DirectoryFactory = Callable[[api.ListMembersResponse], Path]
@@ -192,25 +191,23 @@ def _groups_to_restart(status: api.StatusResponse, node: str) -> set[str]:
 
 async def _wait_until_started_elsewhere(client: Client, node: str, groups: Collection[str]) -> None:
     """Wait for the groups of a drained node. Until they run again, it may be the only node on which they work."""
-    deadline = asyncio.get_running_loop().time() + DRAIN_TIMEOUT_SECONDS
-    while True:
+    async for _ in Attempts(DRAIN_TIMEOUT_SECONDS):
         views = (view for view in (await client.status()).groups if view.name in groups and not view.stopped)
         if not (pending := [view for view in views if view.phase not in _RUNNING_PHASES]):
             return
-        failed = [view for view in pending if view.phase == Phase.FAILED]
-        if failed or asyncio.get_running_loop().time() > deadline:
-            view = (failed or pending)[0]
-            raise (Refused if failed else TimedOut)(
-                msg(
-                    "member_workflow.not_started_elsewhere",
-                    "group {group} has not started on another node, so {node} remains a member: {reason}; fix this "
-                    "before you run the command again, or run 'hasys undrain {node}'",
-                    group=view.name,
-                    node=node,
-                    reason=get_prose(view, "reason") or view.phase,
-                )
-            )
-        await asyncio.sleep(_POLL_SECONDS)
+        if failed := [view for view in pending if view.phase == Phase.FAILED]:
+            break
+    view = (failed or pending)[0]
+    raise (Refused if failed else TimedOut)(
+        msg(
+            "member_workflow.not_started_elsewhere",
+            "group {group} has not started on another node, so {node} remains a member: {reason}; fix this "
+            "before you run the command again, or run 'hasys undrain {node}'",
+            group=view.name,
+            node=node,
+            reason=get_prose(view, "reason") or view.phase,
+        )
+    )
 
 
 async def remove_from_groups(client: Client, name: str, on_progress: ProgressCallback, successor: str = "") -> None:
@@ -244,19 +241,19 @@ async def remove_from_groups(client: Client, name: str, on_progress: ProgressCal
 
 
 async def _wait_until_released(client: Client, name: str) -> None:
-    deadline = asyncio.get_running_loop().time() + RELEASE_TIMEOUT_SECONDS
-    while held := [g for g in await list_groups(client) if name in node_names(g) or _may_still_hold_group(g, name)]:
-        if asyncio.get_running_loop().time() > deadline:
-            raise TimedOut(
-                msg(
-                    "member_workflow.still_held",
-                    "{node} has not released group {group} yet; run the same command again, or first 'hasys "
-                    "fence-confirm {node}' if {node} is certainly powered off",
-                    node=name,
-                    group=held[0].metadata.name,
-                )
-            )
-        await asyncio.sleep(_POLL_SECONDS)
+    async for _ in Attempts(RELEASE_TIMEOUT_SECONDS):
+        held = [g for g in await list_groups(client) if name in node_names(g) or _may_still_hold_group(g, name)]
+        if not held:
+            return
+    raise TimedOut(
+        msg(
+            "member_workflow.still_held",
+            "{node} has not released group {group} yet; run the same command again, or first 'hasys "
+            "fence-confirm {node}' if {node} is certainly powered off",
+            node=name,
+            group=held[0].metadata.name,
+        )
+    )
 
 
 async def _remove_from_fencing(client: Client, name: str, successor: str, on_progress: ProgressCallback) -> None:

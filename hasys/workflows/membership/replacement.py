@@ -6,7 +6,6 @@ interrupted run.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -15,6 +14,7 @@ from hasys.api.schema.errors import NotAMember
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
+from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.membership import node_preparation
@@ -356,40 +356,30 @@ async def _warn_about_fencing(client: Client, node: str, on_warning: ProgressCal
 # ---------------------------------------------------------------- Waiting
 async def _wait(explain: Callable[[], Awaitable[str]], timeout: float, on_progress: ProgressCallback) -> None:
     """Poll until ``explain`` returns no reason to wait, and report each new reason. Raises :class:`TimedOut`."""
-    deadline, reported = asyncio.get_running_loop().time() + timeout, set[str]()
-    while reason := await explain():
-        if asyncio.get_running_loop().time() >= deadline:
-            raise TimedOut(
-                msg(
-                    "workflow.timed_out",
-                    "timed out after {seconds:g}s: {reason}",
-                    seconds=timeout,
-                    reason=concat(reason, "; ", _REPEAT),
-                )
-            )
+    reported = set[str]()
+    async for _ in Attempts(timeout, POLL_SECONDS):
+        if not (reason := await explain()):
+            return
         if reason not in reported:
             reported.add(reason)
             on_progress(msg("member_workflow.waiting", "waiting: {reason}", reason=reason))
-        await asyncio.sleep(POLL_SECONDS)
+    raise timed_out(timeout, concat(reason, "; ", _REPEAT))
 
 
 async def _wait_until_voting(client: Client, name: str, timeout: float) -> None:
-    deadline = asyncio.get_running_loop().time() + timeout
-    while True:
+    async for _ in Attempts(timeout, POLL_SECONDS):
         states = {view.name: view.state for view in (await client.members()).members}
         if states.get(name) in _VOTING_STATES:
             return
-        if asyncio.get_running_loop().time() >= deadline:
-            raise TimedOut(
-                msg(
-                    "member_workflow.not_voting",
-                    "{node} is not voting yet ({state}); nothing was removed",
-                    node=name,
-                    state=states.get(name, msg("member_workflow.not_a_member", "not a member")),
-                )
-                + concat("; ", _REPEAT)
-            )
-        await asyncio.sleep(POLL_SECONDS)
+    raise TimedOut(
+        msg(
+            "member_workflow.not_voting",
+            "{node} is not voting yet ({state}); nothing was removed",
+            node=name,
+            state=states.get(name, msg("member_workflow.not_a_member", "not a member")),
+        )
+        + concat("; ", _REPEAT)
+    )
 
 
 async def _wait_for_replicas(

@@ -20,6 +20,7 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.service_protection import Findings, Handback, Listener, Prerequisites, ServiceProfile, Takeover
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation.modules import READY_TIMEOUT_SECONDS, address_conflict_checks
 from hasys.workflows.manifests.apply import apply_manifests
@@ -217,14 +218,13 @@ def _initial_state(profile: ServiceProfile, group: str) -> Handback:
 
 async def wait_for_redundancy(cluster: Client, group: str) -> str:
     """Wait briefly until the group would survive the loss of its node. Return why it would not, or ""."""
-    deadline = asyncio.get_running_loop().time() + REDUNDANCY_TIMEOUT_SECONDS
-    while True:
+    async for _ in Attempts(REDUNDANCY_TIMEOUT_SECONDS, POLL_SECONDS):
         view = (await cluster.status(group)).groups[0]
         if view.redundant:
             return ""
-        if view.only_differences or asyncio.get_running_loop().time() > deadline:
-            return get_prose(view, "alone") or get_prose(view, "reason") or view.phase
-        await asyncio.sleep(POLL_SECONDS)
+        if view.only_differences:
+            break
+    return get_prose(view, "alone") or get_prose(view, "reason") or view.phase
 
 
 async def take_over_on(cluster: Client, node: str, group: str) -> None:
@@ -254,17 +254,15 @@ async def _wait_until_listening(
     is_listening: Callable[[Listener, str], bool],
     timeout: float,
 ) -> None:
-    deadline = asyncio.get_running_loop().time() + min(timeout, LISTEN_TIMEOUT_SECONDS)
-    while not await asyncio.to_thread(is_listening, listener, address):
-        if asyncio.get_running_loop().time() > deadline:
-            raise Refused(
-                msg(
-                    "protect.not_listening",
-                    "{unit} started, but does not listen on {port} at {address}; configure it to listen on all "
-                    "addresses",
-                    unit=profile.unit,
-                    port=listener,
-                    address=address,
-                )
-            )
-        await asyncio.sleep(POLL_SECONDS)
+    async for _ in Attempts(min(timeout, LISTEN_TIMEOUT_SECONDS), POLL_SECONDS):
+        if await asyncio.to_thread(is_listening, listener, address):
+            return
+    raise Refused(
+        msg(
+            "protect.not_listening",
+            "{unit} started, but does not listen on {port} at {address}; configure it to listen on all addresses",
+            unit=profile.unit,
+            port=listener,
+            address=address,
+        )
+    )

@@ -5,7 +5,6 @@ Every step can be repeated, so a run continues from its saved plan after a failu
 
 from __future__ import annotations
 
-import asyncio
 import shlex
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -15,9 +14,10 @@ from typing import TYPE_CHECKING, Any
 from hasys.api.schema.node_steps import job_steps
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.model.node_jobs import JobReport
 from hasys.util.rolling_plan import RollingPlan
+from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import CallFailed, call_step
@@ -228,8 +228,8 @@ class RollingRunner:
 
     async def _wait(self, explain: Callable[[api.StatusResponse], Awaitable[str]]) -> api.StatusResponse:
         """Return the first status for which ``explain`` returns "". Members may be unreachable meanwhile."""
-        deadline, announced, announce_at = time.monotonic() + self._timeout, "", time.monotonic() + QUIET_SECONDS
-        while True:
+        announced, announce_at = "", QUIET_SECONDS
+        async for _ in (attempts := Attempts(self._timeout, POLL_SECONDS)):
             try:
                 status = await self._cluster.status()
                 if not (reason := await explain(status)):
@@ -238,20 +238,11 @@ class RollingRunner:
                     return status
             except (Unavailable, Unknown, CallFailed) as error:
                 reason = str(error)
-            if time.monotonic() >= deadline:
-                raise TimedOut(
-                    msg(
-                        "workflow.timed_out",
-                        "timed out after {seconds:g}s: {reason}",
-                        seconds=self._timeout,
-                        reason=reason,
-                    )
-                )
-            if reason != announced and time.monotonic() >= announce_at:
-                announced, announce_at = reason, time.monotonic() + QUIET_SECONDS
+            if reason != announced and attempts.elapsed >= announce_at:
+                announced, announce_at = reason, attempts.elapsed + QUIET_SECONDS
                 self._update(waiting=reason)
                 self._callbacks.on_progress(msg("rolling.waiting", "waiting: {reason}", reason=reason))
-            await asyncio.sleep(POLL_SECONDS)
+        raise timed_out(self._timeout, reason)
 
     # ------------------------------------------------------------------------------------------------ requests
 

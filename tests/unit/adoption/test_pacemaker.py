@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.adoption import units
-from hasys.adoption.pacemaker import inspection, steps
+from hasys.adoption.pacemaker import inspection
 from hasys.adoption.pacemaker.cib import Action, Cib, ClusterStatus, parse_actions
 from hasys.adoption.pacemaker.steps import Pacemaker
 from hasys.adoption.pacemaker.tools import PacemakerTools
@@ -151,7 +151,7 @@ class FakeCluster(PacemakerTools):
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> FakeCluster:
     fake = FakeCluster()
-    monkeypatch.setattr(steps, "time", SimpleNamespace(monotonic=lambda: fake.now, sleep=fake.sleep))
+    monkeypatch.setattr("hasys.util.waiting.clock", SimpleNamespace(now=lambda: fake.now, sleep=fake.sleep))
     monkeypatch.setattr(systemd, "RUNTIME_DIR", tmp_path)
     monkeypatch.setattr(report, "SECRET_DIRECTORY", str(tmp_path))
     monkeypatch.setattr(inspection, "read_installed_agent", lambda _: None)

@@ -28,9 +28,8 @@ class ScriptedCluster:
 
 
 @pytest.fixture(autouse=True)
-def successful_drain(monkeypatch) -> None:
+def successful_drain(instant_waits, monkeypatch) -> None:
     operation = pb.Operation(status=pb.OperationStatus(state="Succeeded"))
-    monkeypatch.setattr(members, "_POLL_SECONDS", 0)
     monkeypatch.setattr("hasys.workflows.operations.run_operation", AsyncMock(return_value=operation))
 
 
@@ -46,8 +45,7 @@ async def test_drain_waits_until_the_group_has_started_elsewhere(last) -> None:
 
 
 @pytest.mark.parametrize(("phase", "error"), [("Failed", Refused), ("Starting", TimedOut), ("Blocked", TimedOut)])
-async def test_drain_fails_if_the_group_starts_nowhere_else(monkeypatch, phase, error) -> None:
-    monkeypatch.setattr(members, "DRAIN_TIMEOUT_SECONDS", -1)
+async def test_drain_fails_if_the_group_starts_nowhere_else(phase, error) -> None:
     cluster = ScriptedCluster(RUNNING_ON_N1, view(phase, reason="no such unit"))
     with pytest.raises(error, match=pattern("member_workflow.not_started_elsewhere", group="db", node="n1")):
         await members.drain_node(cluster, "n1", "replace")
@@ -60,8 +58,7 @@ async def test_drain_does_not_wait_for_a_group_that_was_not_running() -> None:
 
 
 @pytest.mark.parametrize(("phase", "error"), [("Failed", Refused), ("Starting", TimedOut)])
-async def test_repeated_drain_still_fails_while_the_group_runs_nowhere(monkeypatch, phase, error) -> None:
-    monkeypatch.setattr(members, "DRAIN_TIMEOUT_SECONDS", -1)
+async def test_repeated_drain_still_fails_while_the_group_runs_nowhere(phase, error) -> None:
     cluster = ScriptedCluster(view(phase, nodes={"n1": "Drained", "n2": "Standby"}), state="Drained")
     with pytest.raises(error, match=pattern("member_workflow.not_started_elsewhere", group="db", node="n1")):
         await members.drain_node(cluster, "n1", "replace")

@@ -27,6 +27,7 @@ from hasys.resources.postgresql.planned_restart import SERVING_STATES
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.sql_session import Session
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
+from hasys.util.waiting import Attempts
 
 POLL_SECONDS = 0.05
 RELOAD_TIMEOUT_SECONDS = 10.0
@@ -238,16 +239,15 @@ async def restart(context: ReplicaContext, primary: Peer | None, *, wait_for_lim
 
 
 async def _wait_for_lowered_limits(context: ReplicaContext) -> None:
-    deadline = anyio.current_time() + LIMIT_TIMEOUT_SECONDS
-    while required := await context.cluster.threads.run(insufficient_limits, context.cluster):
-        if anyio.current_time() > deadline:
-            name, value = min(required.items())
-            raise Refused(
-                msg(
-                    "postgresql_config.limit_below_primary",
-                    "a standby needs at least the {name} of its primary, which is {value}",
-                    name=name,
-                    value=value,
-                )
-            )
-        await anyio.sleep(10 * POLL_SECONDS)
+    async for _ in Attempts(LIMIT_TIMEOUT_SECONDS, 10 * POLL_SECONDS):
+        if not (required := await context.cluster.threads.run(insufficient_limits, context.cluster)):
+            return
+    name, value = min(required.items())
+    raise Refused(
+        msg(
+            "postgresql_config.limit_below_primary",
+            "a standby needs at least the {name} of its primary, which is {value}",
+            name=name,
+            value=value,
+        )
+    )
