@@ -19,6 +19,8 @@ from hasys.api.schema.unfinished_commands import is_obsolete
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.service_protection import Handback
+from hasys.placement.replicated_data import data_of, records_of
+from hasys.store.leader.placement_input_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import rollback
 from hasys.workflows.node_calls import (
@@ -143,14 +145,18 @@ async def _undo_installation(cluster: Client, undo: rollback.Undo, on_progress: 
     return replace(handback, units=())  # The undo commands start only what ran before.
 
 
-def find_holder(group: pb.Group) -> str:
+def find_holder(group: pb.Group, resources: Sequence[pb.Object]) -> str:
     """Return the node that has the group's current data. Raises :class:`Refused` if no single node is known to."""
     status, nodes = group.status, [node.name for node in sorted(group.spec.nodes, key=lambda node: -node.priority)]
     if len(nodes) == 1:
         return nodes[0]
-    directories = status.directories
-    primaries = {directories.writer, *(record.primary for record in status.copies.values())} - {""}
-    is_outdated = directories.writer and directories.writer not in directories.members
+    view = group_of(group, {ref_of(obj): obj for obj in resources})
+    all_data = records_of(view) if view.deleting else data_of(view)  # The resources are deleted before their group.
+    primaries = {data.last_primary for data in all_data} - {""}
+    is_outdated = any(
+        data.is_undecided or (data.proves_sync and data.last_primary not in ("", *data.current_nodes))
+        for data in all_data
+    )
     if len(primaries) > 1 or is_outdated:
         raise Refused(
             msg(
@@ -160,17 +166,15 @@ def find_holder(group: pb.Group) -> str:
                 group=group.metadata.name,
             )
         )
-    return next(iter(primaries), status.assignment.node or status.assignment.last_node or nodes[0])
+    # If the replication never started, the data is still where the administrator had it.
+    sources = (getattr(resource.spec, "first_copy", "") for resource in filter(None, map(unwrap_resource, resources)))
+    return next(filter(None, (*primaries, *sources, status.assignment.node, status.assignment.last_node, *nodes)))
 
 
 def describe_group(group: pb.Group, objects: Sequence[pb.Object]) -> UnprotectPlan:
     """Return the plan for a group with the given objects. Raises :class:`Refused` if its data is on a disk."""
     resources = _in_start_order([obj for obj in objects if unwrap_resource(obj) is not None])
-    holder, name = find_holder(group), group.metadata.name
-    if not group.status.directories.writer and not any(record.primary for record in group.status.copies.values()):
-        # The replication never started, so the data is still where the administrator had it.
-        sources = (obj.replicated_directory.spec.first_copy or obj.postgresql.spec.first_copy for obj in resources)
-        holder = next(filter(None, sources), holder)
+    holder, name = find_holder(group, resources), group.metadata.name
     handback = Handback(
         group=name,
         holder=holder,
@@ -194,7 +198,7 @@ def describe_group(group: pb.Group, objects: Sequence[pb.Object]) -> UnprotectPl
         abandoned=[
             ref_of(obj)
             for obj in resources
-            if obj.WhichOneof("kind") in ("application", "database", "share", "load_balancer")
+            if obj.WhichOneof("kind") in ("application", "database", "share", "load_balancer", "ocf_resource")
         ],
         has_backups=any(obj.postgresql.spec.HasField("backup") for obj in resources),
     )

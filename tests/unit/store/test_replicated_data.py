@@ -17,7 +17,7 @@ from hasys.config import Member, NodeConfig
 from hasys.config.replacement_request import Replacement
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
 from hasys.model.errors import Refused
-from hasys.model.placement_records import GroupRecord, Phase
+from hasys.model.placement_records import RECOVERY_JUMP, Assignment, GroupRecord, Phase
 from hasys.placement import node_selection, replicated_data
 from hasys.placement.replicated_data.base import ReplicatedData
 from hasys.store import peer_replacement
@@ -28,11 +28,13 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.membership import replacement
 from hasys.workflows.membership.group_nodes import GroupObjects, check_can_lose_node
+from hasys.workflows.protection.unprotect import describe_group
 from tests.support.messages import has_message
 from tests.support.placement.decisions import decide
 from tests.support.store.replicated_data import (
     DATA_KINDS,
     AddData,
+    add_database,
     add_promotable,
     add_unrecorded_volume,
     add_volume,
@@ -98,6 +100,14 @@ def explain_refused_removal(sites: TwoSites, node: str) -> str:
     except Refused as refusal:
         return str(refusal)
     return ""
+
+
+def unprotect(sites: TwoSites) -> str:
+    """Return the node that gets the service, or the refusal."""
+    try:
+        return describe_group(sites.stored(GROUP).group, list(sites.machine.members_of("db").values())).handback.holder
+    except Refused as refusal:
+        return str(refusal)
 
 
 # ---------------------------------------------------------------- the operations
@@ -179,6 +189,18 @@ def replacement_of_lost_peer(add: AddData) -> None:
     assert (can_start(sites, "n1"), can_start(sites, "n2")) == (False, True)
 
 
+def unprotect_after_failed_move(add: AddData) -> None:
+    sites = build(add, "n2", is_current=True)
+    sites.change(assignment=Assignment("n2", 4), phase=Phase.FAILED)
+    assert unprotect(sites) == "n1" or has_message(unprotect(sites), "unprotect.disk", node="n1")
+
+
+def unprotect_after_restore(add: AddData) -> None:
+    sites = build(add, "n2", is_current=False)
+    restore(sites)
+    assert has_message(unprotect(sites), "unprotect.holder_unknown")
+
+
 def forced_failover(add: AddData) -> None:
     failover = Operation("op", OperationType.FAILOVER, group="db", node="n2")
     assert place(build(add, "n2", is_current=True), failover).assignment.node == "n2"
@@ -192,7 +214,7 @@ def forced_failover(add: AddData) -> None:
 OPERATIONS = (
     site_recovery, site_recovery_from_outdated_replica, site_move, site_move_to_outdated_replica,
     site_move_of_paused_group, restore_of_backup, node_removal, member_replacement, replacement_of_lost_peer,
-    forced_failover,
+    unprotect_after_failed_move, unprotect_after_restore, forced_failover,
 )  # fmt: skip
 
 
@@ -308,3 +330,26 @@ def test_volume_without_a_record_counts_as_data() -> None:
     sites.stop(for_move=False)
     assert has_message(explain_refused_removal(sites, "n1"), "group_nodes.replicas_unknown")
     assert has_message(recover_site(sites), "takeover_forecast.unknown_lag")
+
+
+def test_unprotect_accepts_a_primary_that_its_own_stop_has_ended() -> None:
+    sites = build(add_promotable, "n2", is_current=True)
+    sites.stop(for_move=False)
+    change_instance(sites, "n1", data="Restarted")
+    plan = describe_group(sites.stored(GROUP).group, [sites.stored(SERVER)])
+    assert (plan.handback.holder, plan.abandoned) == ("n1", [SERVER])
+
+
+def test_unprotect_accepts_directories_that_were_added_after_a_restore_and_never_started() -> None:
+    sites = TwoSites("n2", "n1")
+    directory = pb.ReplicatedDirectory(metadata={"name": "files", "group": "db"}, spec={"first_copy": "n1"})
+    directory.status.copies["n1"].directory.files = True
+    store_resource(sites, pb.Object(replicated_directory=directory))
+    sites.change(assignment=Assignment(epoch=RECOVERY_JUMP + 1, stopped=True, cause="hasys unprotect"))
+    assert unprotect(sites) == "n1"
+
+
+def test_unprotect_ignores_the_record_of_a_deleted_database() -> None:
+    sites = build(add_database, "n2", is_current=True)
+    sites.change(assignment=Assignment("n2", 4))
+    assert describe_group(sites.stored(GROUP).group, []).handback.holder == "n2"

@@ -32,6 +32,11 @@ PROFILE = ServiceProfile(
     stop_seconds=600,
 )
 
+DATA = [
+    pb.Object(replicated_directory={"metadata": {"name": "data"}}),
+    pb.Object(postgresql={"metadata": {"name": "db", "group": "db"}}),
+]
+
 
 def render(nodes: list[str], addresses: GroupAddresses | None) -> dict[str, pb.Object]:
     return {ref_of(obj).name: obj for obj in load_manifest(render_manifest(PROFILE, "dns", nodes, addresses)).objects}
@@ -74,9 +79,9 @@ def test_group_is_named_after_the_unit(unit: str, name: str) -> None:
 
 def test_holder_is_the_last_primary_even_if_the_group_was_assigned_elsewhere() -> None:
     elsewhere = {"node": "n1"}
-    assert find_holder(group(assignment=elsewhere, directories={"writer": "n2", "members": {"n2": "a"}})) == "n2"
-    assert find_holder(group(assignment=elsewhere, copies={"db": pb.Copies(primary="n2")})) == "n2"
-    assert find_holder(group(assignment={"last_node": "n2"})) == "n2"
+    assert find_holder(group(assignment=elsewhere, directories={"writer": "n2", "members": {"n2": "a"}}), DATA) == "n2"
+    assert find_holder(group(assignment=elsewhere, copies={"db": pb.Copies(primary="n2")}), DATA) == "n2"
+    assert find_holder(group(assignment={"last_node": "n2"}), []) == "n2"
 
 
 def test_holder_is_unknown_if_the_replica_records_disagree() -> None:
@@ -86,7 +91,7 @@ def test_holder_is_unknown_if_the_replica_records_disagree() -> None:
         {"directories": directories | {"writer": "n2"}},
     ):
         with pytest.raises(Refused) as refusal:
-            find_holder(group(**status))
+            find_holder(group(**status), DATA)
         assert has_message(str(refusal.value), "unprotect.holder_unknown", group="db")
 
 
