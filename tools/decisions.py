@@ -17,7 +17,6 @@ from hasys.model.cluster_view import (
     OperationType,
     PlacementRules,
     Resource,
-    ResourceState,
 )
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault
@@ -30,6 +29,7 @@ from hasys.model.placement_records import (
     OperationRecord,
     OperationState,
     Phase,
+    ResourceState,
 )
 from hasys.model.timing import PROFILES
 from hasys.placement.decide import decide

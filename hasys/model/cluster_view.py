@@ -20,7 +20,7 @@ from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceFault, InterfaceLossPolicy
 from hasys.model.operation_requests import Operation as Operation
 from hasys.model.operation_requests import OperationType as OperationType
-from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
+from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase, ResourceState
 from hasys.model.promotion_record import PromotionRecord
 from hasys.model.timing import Timing
 from hasys.model.value_class import value_class
@@ -32,17 +32,6 @@ class Role(StrEnum):
     VOTER = "Voter"
     WITNESS = "Witness"
     OBSERVER = "Observer"
-
-
-class ResourceState(StrEnum):
-    """The states of a resource, as they appear in the API."""
-
-    STOPPED = "Stopped"
-    STARTING = "Starting"
-    RUNNING = "Running"
-    STOPPING = "Stopping"
-    FAILED = "Failed"
-    UNKNOWN = "Unknown"
 
 
 @value_class

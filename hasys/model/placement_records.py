@@ -30,6 +30,17 @@ def boot_hash(boot_id: str) -> int:
     return crc32(boot_id.partition(".")[0].encode()) or 1 if boot_id else 0
 
 
+class ResourceState(StrEnum):
+    """The states of a resource, as they appear in the API."""
+
+    STOPPED = "Stopped"
+    STARTING = "Starting"
+    RUNNING = "Running"
+    STOPPING = "Stopping"
+    FAILED = "Failed"
+    UNKNOWN = "Unknown"
+
+
 class NodeState(StrEnum):
     """The states of a node, as they appear in the API."""
 

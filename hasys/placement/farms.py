@@ -9,11 +9,11 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
-from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType, ResourceState
+from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
 from hasys.model.coded_messages import concat, msg
 from hasys.model.farm_names import instance_name
 from hasys.model.monitor_failures import MonitorAction
-from hasys.model.placement_records import NodeState, Phase
+from hasys.model.placement_records import NodeState, Phase, ResourceState
 from hasys.model.timing import format_seconds
 from hasys.placement import network_fault_failover
 from hasys.placement.backoff import backoff_delay

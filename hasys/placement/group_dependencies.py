@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from hasys.model.cluster_view import ClusterView, Group, ResourceState
+from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import join_texts, msg
-from hasys.model.placement_records import Phase
+from hasys.model.placement_records import Phase, ResourceState
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, has_begun_to_start, phase_of
 from hasys.placement.maintenance import explain_maintenance

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from hasys.model.cluster_view import ClusterView, Group, Resource, ResourceState
+from hasys.model.cluster_view import ClusterView, Group, Resource
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.placement_records import Phase, boot_hash
+from hasys.model.placement_records import Phase, ResourceState, boot_hash
 
 PhaseOverride = tuple[Phase, str] | None
 """The phase and reason of a group that is waiting for something, or None to derive them from its resources."""

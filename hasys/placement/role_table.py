@@ -9,11 +9,11 @@ from __future__ import annotations
 import math
 from enum import StrEnum
 
-from hasys.model.cluster_view import ClusterView, Group, ResourceState
+from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import SEVERE_LEVEL
-from hasys.model.placement_records import NodeState, Phase
+from hasys.model.placement_records import NodeState, Phase, ResourceState
 from hasys.placement import failover_limits, group_rules, maintenance, network_fault_failover, node_selection
 from hasys.placement.node_conditions import DISK_NOT_WRITABLE, STORE_UNREACHABLE, condition_of
 

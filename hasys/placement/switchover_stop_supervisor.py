@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from hasys.model.cluster_view import Group, OperationType, Resource, ResourceState
+from hasys.model.cluster_view import Group, OperationType, Resource
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.placement_records import ResourceState
 from hasys.placement import network_fault_failover
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import node_loss_deadline

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Enum, auto
 from typing import ClassVar, TypeAlias
 
-from hasys.model.cluster_view import ResourceState
 from hasys.model.errors import HasysError
-from hasys.model.value_class import value_class
+from hasys.model.placement_records import ResourceState
+from hasys.model.value_class import ordered_value_class, value_class
 
 State = ResourceState
 """The resource states of the public API."""
@@ -54,7 +54,7 @@ class CgroupTarget:
     path: str
 
 
-@dataclass(frozen=True, slots=True, order=True)
+@ordered_value_class
 class MountTarget:
     """A device that the resource may mount, and its mount point. Both paths are absolute."""
 

@@ -6,8 +6,7 @@ import random
 
 import pytest
 
-from hasys.model.cluster_view import ResourceState
-from hasys.model.placement_records import OperationState
+from hasys.model.placement_records import OperationState, ResourceState
 from hasys.placement import what_if
 from tests.proofs import proves
 from tests.scenarios.language import Interpreter

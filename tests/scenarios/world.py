@@ -19,16 +19,7 @@ from hasys.lease.holder_actions import Permit, Revoke, SetBuckets, TokenAcquired
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.wire import GuardHealth
 from hasys.model import event_catalog
-from hasys.model.cluster_view import (
-    ClusterView,
-    Group,
-    GroupObservation,
-    Node,
-    Operation,
-    Resource,
-    ResourceState,
-    Role,
-)
+from hasys.model.cluster_view import ClusterView, Group, GroupObservation, Node, Operation, Resource, Role
 from hasys.model.farm_names import instance_name
 from hasys.model.network_faults import InterfaceFault
 from hasys.model.placement_records import (
@@ -37,6 +28,7 @@ from hasys.model.placement_records import (
     NodeRecord,
     OperationRecord,
     OperationState,
+    ResourceState,
     boot_hash,
 )
 from hasys.model.timing import PROFILES, Timing

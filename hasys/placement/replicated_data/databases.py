@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model import cluster_level
-from hasys.model.cluster_view import ClusterView, DatabaseReplica, Group, ResourceState
+from hasys.model.cluster_view import ClusterView, DatabaseReplica, Group
 from hasys.model.coded_messages import concat
 from hasys.model.database_replica_record import UNKNOWN_SYSTEM, ReplicaRecord
-from hasys.model.placement_records import RECOVERY_JUMP, GroupRecord
+from hasys.model.placement_records import RECOVERY_JUMP, GroupRecord, ResourceState
 from hasys.model.two_node_replica_record import OVERRIDE_TIMELINE_JUMP
 from hasys.placement import database_eligibility
 from hasys.placement.replicated_data.base import NewGeneration, ReplicatedData

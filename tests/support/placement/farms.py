@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource, ResourceState
-from hasys.model.placement_records import Assignment, GroupRecord, Phase
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource
+from hasys.model.placement_records import Assignment, GroupRecord, Phase, ResourceState
 from hasys.model.timing import PROFILES
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.support.placement.builders import make_node

@@ -11,8 +11,8 @@ from hasys.api.server.agent_reports import MONITOR_STATES
 from hasys.cli.commands.directory import _replica_rows
 from hasys.cli.output_translation import is_korean_selected
 from hasys.model import event_catalog
-from hasys.model.cluster_view import OperationType, ResourceState, Role
-from hasys.model.placement_records import NodeState, Phase
+from hasys.model.cluster_view import OperationType, Role
+from hasys.model.placement_records import NodeState, Phase, ResourceState
 from hasys.util.i18n import korean_catalog
 from hasys.v1 import api_pb2 as api
 from tests.support.cli import degraded_cluster

@@ -13,8 +13,7 @@ from google.protobuf.duration_pb2 import Duration
 
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.config import TAKEOVER_POLICIES
-from hasys.model.cluster_view import ResourceState
-from hasys.model.placement_records import NodeState, Phase
+from hasys.model.placement_records import NodeState, Phase, ResourceState
 from tests import ROOT
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster, contract_view

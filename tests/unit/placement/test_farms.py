@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.cluster_view import ClusterView, ResourceState
+from hasys.model.cluster_view import ClusterView
 from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
-from hasys.model.placement_records import Phase
+from hasys.model.placement_records import Phase, ResourceState
 from hasys.placement import farms
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.proofs import proves

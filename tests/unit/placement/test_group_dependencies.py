@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource, ResourceState
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
-from hasys.model.placement_records import Assignment, GroupRecord, Phase, boot_hash
+from hasys.model.placement_records import Assignment, GroupRecord, Phase, ResourceState, boot_hash
 from hasys.model.timing import PROFILES
 from hasys.placement import group_dependencies
 from tests.proofs import proves

@@ -16,10 +16,9 @@ from hasys.model.cluster_view import (
     OperationType,
     PlacementRules,
     Resource,
-    ResourceState,
 )
 from hasys.model.database_replica_record import ReplicaRecord
-from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase, ResourceState
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.placement import group_rules, what_if
 from hasys.placement.decide import evaluate_placement

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Resource, ResourceState
+from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Resource
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
-from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase, ResourceState
 from hasys.model.timing import PROFILES
 from hasys.placement import node_selection
 from hasys.placement.group_redundancy_check import explain_not_redundant

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.cluster_view import Candidate, FailoverLimit, Group, Node, Resource, ResourceState
+from hasys.model.cluster_view import Candidate, FailoverLimit, Group, Node, Resource
 from hasys.model.network_faults import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault, InterfaceLossPolicy
-from hasys.model.placement_records import Assignment, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, GroupRecord, Phase, ResourceState
 from hasys.placement.role_table import (
     ROLE_TABLE,
     AutomationPolicy,

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource, ResourceState
-from hasys.model.placement_records import Assignment, GroupRecord, Phase, boot_hash
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource
+from hasys.model.placement_records import Assignment, GroupRecord, Phase, ResourceState, boot_hash
 from hasys.model.timing import PROFILES
 from tests.support.placement import builders
 from tests.support.placement.decisions import decide

@@ -6,16 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.cluster_view import (
-    Candidate,
-    ClusterView,
-    Group,
-    Operation,
-    OperationType,
-    Resource,
-    ResourceState,
-)
-from hasys.model.placement_records import Assignment, GroupRecord, Phase
+from hasys.model.cluster_view import Candidate, ClusterView, Group, Operation, OperationType, Resource
+from hasys.model.placement_records import Assignment, GroupRecord, Phase, ResourceState
 from hasys.model.timing import PROFILES
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes

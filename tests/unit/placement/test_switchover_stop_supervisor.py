@@ -4,16 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.model.cluster_view import (
-    Candidate,
-    ClusterView,
-    Group,
-    GroupObservation,
-    Operation,
-    OperationType,
-    Resource,
-    ResourceState,
-)
+from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Operation, OperationType, Resource
 from hasys.model.placement_records import (
     Assignment,
     GroupFailureRecord,
@@ -23,6 +14,7 @@ from hasys.model.placement_records import (
     OperationState,
     Phase,
     Reboot,
+    ResourceState,
 )
 from hasys.model.timing import PROFILES
 from tests.support.messages import english
