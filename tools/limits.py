@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema import fence_levels
+from hasys.api.schema.node_steps import replies
 from hasys.api.server import agent_reports
 from hasys.monitors import interface_health, monitor_state_machine, network_monitor, threads
 from hasys.node import file_triggered_operation_runner
@@ -133,6 +134,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ),
         ("Maximum concurrent commands per node", str(delegated_operations.MAX_CONCURRENT)),
         ("End of a command's output that `hasys history` retains", format_bytes(agent_reports.MAX_OUTPUT_CHARS)),
+        ("Maximum reply of a node to one step of a hasys command", format_bytes(replies.MAX_REPLY_BYTES)),
         ("Poll interval of `hasys command-files`", format_seconds(file_triggered_operation_runner.POLL_SECONDS)),
         (
             "`hasys node restart-process`: time for the process to exit before it is killed",

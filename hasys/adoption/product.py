@@ -24,17 +24,13 @@ class Inspection:
     witnesses: Mapping[str, tuple[str, ...]]
     """The addresses of each member that has no agent, and therefore cannot take part."""
     run_on: Callable[[str, Sequence[str]], tuple[int, str]]
-    """Run a command as root on one of ``members``, and return its exit status and the last 4 KiB of its output."""
+    """Run a command as root on one of ``members``, and return its exit status and its output."""
     config: str = ""
     """The path of the product's configuration, if the user gave one."""
     unit: str = ""
     """The product's systemd unit, if the user gave one."""
-
-    def describe(self, member: str, product: str) -> tuple[int, str]:
-        """Run :meth:`Product.describe_node` on a member, and return the exit status and the output."""
-        return self.run_on(
-            member, ["hasys", "adopt", product, "--describe-node", f"--config={self.config}", f"--unit={self.unit}"]
-        )
+    describe: Callable[[str], str] = lambda member: ""
+    """Return the result of :meth:`Product.describe_node` on one of ``members``."""
 
 
 @dataclass
@@ -92,7 +88,7 @@ class Product(ABC):
         """Read the live setup without changing anything."""
 
     def describe_node(self, config: str, unit: str) -> str:
-        """Return what :meth:`inspect` needs to know about this node, in at most 4 KiB and without secrets."""
+        """Return what :meth:`inspect` needs to know about this node, as one line of JSON without secrets."""
         return ""
 
     @abstractmethod

@@ -2,16 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
-
-ACTION = "upgrade"
-"""The action of the :class:`hasys.model.database_request.DatabaseRequest` that carries a step."""
 WAIT_SECONDS = 1800.0
 """The time after which the agent answers that a step is still running. An operation may last one hour at most."""
 
@@ -52,32 +45,10 @@ class StepRequest:
     """Whether ``pg_upgrade`` copies the data files instead of creating hard links."""
     accept_slot_loss: bool = False
 
-    def to_arguments(self) -> list[str]:
-        """Return the arguments of the database request."""
-        flags = [*(["--copy"] if self.copy else []), *(["--accept-slot-loss"] if self.accept_slot_loss else [])]
-        return [self.step.value, str(self.version), self.data_directory or "-", *flags]
-
-    @classmethod
-    def parse(cls, arguments: Sequence[str]) -> StepRequest:
-        """Return the request that :meth:`to_arguments` turned into ``arguments``. Raise ``Refused`` for others."""
-        with suppress(ValueError):
-            step, version, directory, *flags = arguments
-            directory = directory if directory.startswith("/") else ""
-            request = cls(Step(step), int(version), directory, "--copy" in flags, "--accept-slot-loss" in flags)
-            if request.to_arguments() == list(arguments):
-                return request
-        raise Refused(
-            msg(
-                "database_request.unknown_action",
-                "this version of hasys does not support the action {action}; upgrade it",
-                action=" ".join((ACTION, *arguments)),
-            )
-        )
-
 
 @dataclass(frozen=True, slots=True)
 class StepReport:
-    """The result of a step. It travels as JSON in the output of the operation, so its field names must not change."""
+    """The result of a step. It travels as JSON, so its field names must not change."""
 
     is_finished: bool = True
     """False if the step is still running. The same request then continues to wait for it."""

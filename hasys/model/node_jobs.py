@@ -7,19 +7,13 @@ from dataclasses import dataclass
 
 JOB_COMMAND = ("hasys", "node", "job")
 """The beginning of each request, which is the command of an operation of type Run. A witness runs no other command."""
-CHECK, START, WAIT = "check", "start", "wait"
-"""The steps. Each can be repeated without further effect."""
-REJOIN, CANCEL = "rejoin", "cancel"
-"""The steps that start and end the job of ``hasys restore --all-members``."""
-CERTIFICATE = "certificate"
-"""The step that installs the certificate in its argument, if any, and returns the member's certificate as output."""
 WAIT_SECONDS = 60.0
 """The longest time for which the step ``wait`` waits for the end of a job."""
 
 
 @dataclass(frozen=True, slots=True)
 class JobReport:
-    """The state of a job, which each step prints as JSON."""
+    """The state of a job, which each step returns."""
 
     is_running: bool = False
     """Whether the command is running, or has left the machine about to shut down."""

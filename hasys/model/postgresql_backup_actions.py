@@ -1,23 +1,8 @@
-"""The names of the requests that ``hasys postgresql backup`` sends to the agents, and messages of both."""
+"""What ``hasys postgresql backup`` exchanges with the agents, and messages of both."""
 
 from typing import NotRequired, TypedDict
 
 from hasys.model.coded_messages import msg
-
-PREPARE = "backup-prepare"
-"""Check the primary and create the stanza. The output is a JSON object.
-
-The argument is a JSON object with the stanza, the repository and the configuration file. :data:`REPLACE` and
-:data:`TAKE_OVER` may follow it.
-"""
-CHECK = "backup-check"
-"""Check that a standby finds the stanza. The argument is the same as for :data:`PREPARE`."""
-RUN = "backup-run"
-"""Take a backup of the type that the argument names. The output is its label."""
-REPLACE = "replace"
-"""The argument that allows hasys to replace the user's own archiving."""
-TAKE_OVER = "take-over"
-"""The argument that makes a copy of a database the owner of its original's stanza."""
 
 
 class StanzaLocation(TypedDict):

@@ -6,8 +6,6 @@ from dataclasses import dataclass
 
 from hasys.model.coded_messages import msg
 
-PREPARE_ACTION, COMMIT_ACTION, CANCEL_ACTION = "restore-prepare", "restore-commit", "restore-cancel"
-"""The actions of the requests to the agent."""
 WAIT_SECONDS = 300.0
 """The time after which the agent answers a request although the step continues. The client then repeats it."""
 COPY_TIMELINE_JUMP = 100

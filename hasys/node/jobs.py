@@ -14,9 +14,12 @@ import shutil
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 
+from hasys.api.schema.node_steps import job_steps
+from hasys.api.schema.node_steps.base import (
+    Handlers,
+)
 from hasys.config import NodeConfig
 from hasys.model import node_jobs
 from hasys.model.coded_messages import msg
@@ -25,7 +28,7 @@ from hasys.model.node_jobs import JobReport
 from hasys.model.output_decoding import decode_output
 from hasys.node.certificates.remote_renewal import exchange_certificate
 from hasys.node.shared_witness.registry import WORKER_VARIABLE
-from hasys.util import commands, dataclass_json, systemd
+from hasys.util import commands, systemd
 from hasys.util.files import ensure_private_directory, sync_directory
 from hasys.util.install_hints import DNF, detect_package_manager
 from hasys.util.waiting import Attempts
@@ -38,37 +41,47 @@ KEPT_JOBS = 20
 """The number of jobs whose output stays on the machine."""
 _SCHEDULED_SHUTDOWN_FILE = Path("/run/systemd/shutdown/scheduled")
 _POLL_SECONDS = 0.5
-_MAX_REPLY_BYTES = 3500
-"""An operation keeps only the last 4 KiB of its command's output."""
-_JOB_STEPS = (node_jobs.CHECK, node_jobs.START, node_jobs.WAIT, node_jobs.REJOIN, node_jobs.CANCEL)
+_REPORTED_OUTPUT_BYTES = 3500
 _VALID_ID = re.compile(r"[0-9a-z][0-9a-z-]{0,62}")
 
 
-def run_step(config: NodeConfig, step: str, job_id: str, command: Sequence[str] = ()) -> str:
-    """Run one of the steps in :mod:`hasys.model.node_jobs`, and return the job's report as JSON. Raises ``Refused``."""
+def get_handlers(config: NodeConfig) -> Handlers:
+    """Return the handler of each job step. Raises ``Refused``."""
     if WORKER_VARIABLE in os.environ:  # Root on this machine could read the keys of all its clusters.
         raise Refused(msg("job.shared_witness", "it is a shared witness, which runs no commands for a cluster"))
-    if step == node_jobs.CERTIFICATE:
-        return dataclass_json.encode(JobReport(output=exchange_certificate(config, command))).decode()
+
+    def start(job: str, command: Sequence[str]) -> JobReport:
+        _find_job(config, job).start(command)
+        return Job(config, job).report()
+
+    def rejoin(job: str, earlier: Sequence[str]) -> JobReport:
+        arguments = ["restore", "--rejoin", f"--config={config.path}", *(f"--after={name}" for name in earlier)]
+        return start(job, [sys.executable, "-P", "-m", "hasys", *arguments])
+
+    def cancel(job: str) -> JobReport:
+        _find_job(config, job).cancel()
+        return Job(config, job).report()
+
+    return dict(
+        (
+            job_steps.check.handled_by(lambda job: _find_job(config, job).report()),
+            job_steps.start.handled_by(start),
+            job_steps.wait.handled_by(lambda job: _find_job(config, job).wait()),
+            job_steps.rejoin.handled_by(rejoin),
+            job_steps.cancel.handled_by(cancel),
+            job_steps.certificate.handled_by(
+                lambda job, renewed: JobReport(output=exchange_certificate(config, renewed))
+            ),
+        )
+    )
+
+
+def _find_job(config: NodeConfig, job_id: str) -> Job:
     if os.geteuid() != 0 or not systemd.is_running():
         raise Refused(msg("job.unsupported", "hasys does not run as root under systemd there"))
-    if not _VALID_ID.fullmatch(job_id) or step not in _JOB_STEPS:
-        raise Refused(msg("job.invalid", "invalid job request: {step} {job}", step=step, job=job_id))
-    job = Job(config, job_id)
-    try:
-        if step == node_jobs.START:
-            job.start(command)
-        elif step == node_jobs.REJOIN:
-            rejoin = ["restore", "--rejoin", f"--config={config.path}", *(f"--after={name}" for name in command)]
-            job.start([sys.executable, "-P", "-m", "hasys", *rejoin])
-        elif step == node_jobs.CANCEL:
-            job.cancel()
-        report = job.wait() if step == node_jobs.WAIT else job.report()
-    except OSError as error:
-        raise Refused(f"{error.filename}: {error.strerror}") from None
-    while len(reply := dataclass_json.encode(report)) > _MAX_REPLY_BYTES:
-        report = replace(report, output=report.output[len(report.output) // 4 + 1 :])
-    return reply.decode()
+    if not _VALID_ID.fullmatch(job_id):
+        raise Refused(msg("job.invalid_id", "invalid job ID: {job}", job=job_id))
+    return Job(config, job_id)
 
 
 class Job:
@@ -159,7 +172,7 @@ def _query(*command: str) -> str:
 def _read_end(file: Path) -> str:
     try:
         with file.open("rb") as stream:
-            stream.seek(max(0, stream.seek(0, os.SEEK_END) - _MAX_REPLY_BYTES))
+            stream.seek(max(0, stream.seek(0, os.SEEK_END) - _REPORTED_OUTPUT_BYTES))
             return decode_output(stream.read())
     except FileNotFoundError:
         return ""

@@ -103,10 +103,11 @@ async def _fetch_log(cluster: Client, node: str) -> str:
 
 
 def _operation_json_without_output(operation: pb.Operation) -> Any:
-    """Return an operation as JSON, without the output of its command."""
+    """Return an operation as JSON, without the output and the reply of its command."""
     stripped = pb.Operation()
     stripped.CopyFrom(operation)
     stripped.status.run.ClearField("output")
+    stripped.status.run.ClearField("reply")
     return message_to_json(stripped)
 
 

@@ -11,13 +11,17 @@ import sys
 from pathlib import Path
 
 from hasys.api.client import Client, from_node_config
+from hasys.api.schema.node_steps.replies import (
+    Answer,
+)
 from hasys.api.schema.prose_fields import set_prose
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import msg
-from hasys.model.errors import HasysError, Refused
-from hasys.model.node_jobs import JOB_COMMAND
+from hasys.model.errors import HasysError
 from hasys.node import jobs
+from hasys.node.step_runner import run_step
 from hasys.portable import IS_WINDOWS, needs_linux
 from hasys.store.witness_jobs import is_pending_job_step
 from hasys.v1 import api_pb2 as api
@@ -30,15 +34,17 @@ async def run(config: NodeConfig, name: str) -> None:
         operation = (await cluster.get("Operation", name)).operation
         if not is_pending_job_step(operation, config.name):
             return
-        arguments = operation.spec.command[len(JOB_COMMAND) :]  # STEP ID [-- COMMAND...]
-        step, job_id = (*arguments, "", "")[:2]
+        level = max(obj.cluster.status.level for obj in (await cluster.list("Cluster")).objects)
+        as_answer = operation.spec.wants_reply and level >= NODE_REPLIES
         result = pb.RunResult(exited=True)
         try:
             if IS_WINDOWS:
                 raise needs_linux("hasys rolling")
-            result.output = await asyncio.to_thread(jobs.run_step, config, step, job_id, arguments[3:])
-        except Refused as error:
-            result.exit_code, result.output = 1, str(error)
+            handlers = jobs.get_handlers(config)
+            reply = await asyncio.to_thread(run_step, operation.spec.command, handlers, as_answer=as_answer)
+        except HasysError as error:
+            result.exit_code, reply = 1, Answer("", str(error)).encode() if as_answer else str(error)
+        result.reply, result.output = (reply, "") if as_answer else ("", reply)
         set_prose(result, outcome=msg("job.exit_status", "exit status {status}", status=result.exit_code))
         await cluster.report(config.name, runs=[api.RunReport(operation=name, result=result)])
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Protocol
+from typing import Any, Protocol
 
 from anyio.abc import TaskGroup
 
 from hasys.api.client.context import targets_of
+from hasys.api.schema.node_steps.base import (
+    NodeStep,
+)
 from hasys.config import TAKEOVER_POLICIES, TIEBREAKER_POLICIES, NodeConfig
 from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.guard import client as guard_client
@@ -74,6 +77,7 @@ class Components:
         self.reporter = Reporter(store, config.name)
         # A kind adds to these four when it is loaded.
         self.services = NodeServices()
+        self.step_handlers: dict[NodeStep[..., Any], Callable[..., Any]] = {}
         self.replicas = CompositeReplicaManager()
         self.cache_listeners: list[Callable[[], None]] = []
         self.metric_sources: list[Callable[[mpb.NodeFigures], None]] = []

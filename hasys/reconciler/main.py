@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import logging
 import signal
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from typing import Any
 
 import anyio
 from anyio import to_thread
@@ -18,6 +19,10 @@ from anyio.abc import TaskGroup
 
 from hasys.api.client import Client, from_node_config
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.node_steps import group_steps
+from hasys.api.schema.node_steps.base import (
+    NodeStep,
+)
 from hasys.comparison.collector import Collector
 from hasys.comparison.machine import Machine
 from hasys.config import NodeCommand, NodeConfig
@@ -25,9 +30,7 @@ from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
 from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import msg
-from hasys.model.database_request import DatabaseRequest
 from hasys.model.log_format import log_to_stderr
-from hasys.model.replica_rebuild import RebuildRequest
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.persistent_object_cache import DiskCache
@@ -54,7 +57,6 @@ from hasys.reconciler.network.connection_holds import ConnectionHolds
 from hasys.reconciler.network.farm_lookup import find_farm
 from hasys.reconciler.replicas.interfaces import (
     DATABASE_REPLICAS,
-    DATABASE_REQUESTS,
     DIRECTORY_REPLICAS,
 )
 from hasys.reconciler.replicas.rebuild import rebuild_replicas
@@ -174,6 +176,8 @@ class Agent(Components):
         )
 
     async def _execute_operations(self) -> None:
+        rebuild = group_steps.rebuild.handled_by(lambda request: rebuild_replicas(request, self.node, self.services))
+        self.step_handlers.update([rebuild])
         executor = CommandExecutor(
             self.node,
             Cgroup(self.cgroup.path / AGENT_DIR),
@@ -181,11 +185,10 @@ class Agent(Components):
             self.outputs,
             self.store.report,
             ProcessRestarter(self.config.run_dir),
-            self._verify_directories,
+            self._get_step_handler,
             self._run_drill,
             self.config.path,
-            rebuild=self._rebuild_replicas,
-            handle_database_request=self._handle_database_request,
+            get_level=lambda: self.cache.level,
             get_fencings=self.cache.fencings.values,
         )
         await executor.run(self.store.watch_operations())
@@ -194,17 +197,9 @@ class Agent(Components):
         await self._kinds.prepare_request()
         return await self._drills.run(groups, timeout, from_backup)
 
-    async def _rebuild_replicas(self, request: RebuildRequest) -> None:
-        await self._kinds.prepare_request()
-        await rebuild_replicas(request, self.node, self.services)
-
-    async def _verify_directories(self, group: str) -> tuple[bool, str]:
-        await self._kinds.prepare_request("replicated_directory")
-        return await self.services[DIRECTORY_REPLICAS].verify_replicas(group)
-
-    async def _handle_database_request(self, request: DatabaseRequest) -> str:
-        await self._kinds.prepare_request("postgresql")
-        return await self.services[DATABASE_REQUESTS](request)
+    async def _get_step_handler(self, step: NodeStep[..., Any]) -> Callable[..., Any]:
+        await self._kinds.prepare_request(step.in_agent.kind if step.in_agent else "")
+        return self.step_handlers[step]
 
     async def run_boot_hook(self) -> None:
         """Run this node's boot hook (``commonStart`` in node.yaml), if it has one. See docs/reference/resources.md."""

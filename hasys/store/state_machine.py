@@ -26,6 +26,8 @@ MAX_EVENTS = 5_000
 """Number of events that are retained. Older events are dropped without notifying watches."""
 MAX_FINISHED_OPERATIONS = 1_000
 """Number of finished operations that are retained."""
+LARGE_REPLY_CHARS, LARGE_REPLY_OPERATIONS = 4 * 1024, 64
+"""A reply above this size is retained only until this many further operations have finished."""
 SNAPSHOT_PART_OBJECTS = 500
 """Number of objects in one part of a snapshot."""
 MAX_CACHED_OUTCOMES = 4_096
@@ -212,6 +214,15 @@ class ClusterStateMachine:
         for ref in sorted([ref for ref in staged if ref.kind == "Operation"]):
             if (obj := staged[ref]) is not None and obj.operation.status.state in FINISHED_STATES:
                 self._finished.setdefault(ref)
+                self._drop_old_reply()
+
+    def _drop_old_reply(self) -> None:
+        """Keep large replies from filling the store. The operation's version, which orders the evictions, stays."""
+        ref = next(islice(reversed(self._finished), LARGE_REPLY_OPERATIONS, None), None)
+        if ref and (old := self._store.get(ref)) and len(old.operation.status.run.reply) > LARGE_REPLY_CHARS:
+            new = copy_object(old)
+            new.operation.status.run.reply = "{}"  # A late reader must not take the output for the reply.
+            self._store.put(ref, copy_object(new))  # Only a fresh copy releases the memory of the old text.
 
     def _remove_object(self, ref: Ref, index: int) -> ObjectChange:
         last = copy_object(self._store.remove(ref))

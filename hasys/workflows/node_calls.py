@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.node_steps.base import Reply, StepCall
-from hasys.api.schema.node_steps.replies import read_reply, read_text
+from hasys.api.schema.node_steps.replies import is_about_reply, read_reply, read_text
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.coded_messages import concat, join_texts, msg
-from hasys.model.errors import HasysError, Refused, TimedOut
+from hasys.model.errors import HasysError, Refused, TimedOut, Unknown
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
@@ -43,6 +43,10 @@ class CallUnfinished(CallError, TimedOut):
     """The agent has stopped waiting for a step that it carries out itself. The work may continue."""
 
 
+class ReplyLost(CallError, Unknown):
+    """The step has run, but its reply is too large, missing or invalid."""
+
+
 async def call_step(
     cluster: Client,
     node: str,
@@ -66,8 +70,10 @@ async def call_step(
         if result.reply:
             read_text(result)  # Raises the node's own error.
     except Refused as error:
-        raise CallFailed(node, str(error)) from None
+        raise (ReplyLost if is_about_reply(str(error)) else CallFailed)(node, str(error)) from None
     outcome = get_prose(result, "outcome") or get_prose(status, "message")
+    if is_about_reply(outcome):
+        raise ReplyLost(node, outcome)
     if result.outcome and not result.exited:
         raise (CallUnfinished if step.in_agent else CallFailed)(node, outcome, has_ended=False)
     if result.exit_code == _USAGE_ERROR:
@@ -96,11 +102,11 @@ class ProgramResult:
 
     @property
     def output(self) -> str:
-        """The whole standard output and standard error. Raises :class:`Refused` if they were too large."""
+        """The whole standard output and standard error. Raises ``HasysError`` if they were too large."""
         try:
             return read_text(self._result)
-        except Refused as error:
-            raise Refused(concat(self._origin, ": ", error)) from None
+        except Refused as error:  # To the callers, Refused means that the program did not run.
+            raise HasysError(concat(self._origin, ": ", error)) from None
 
 
 async def run_on_node(cluster: Client, node: str, command: list[str], timeout: float = 60.0) -> ProgramResult:

@@ -27,9 +27,8 @@ from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.result import KeepalivedImport
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.adoption import NODES_COMPARED_SETTING
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.failure_reason_extraction import best_error_line
 
 _DEFAULT_PRIORITY = 100
 _MAX_OUTPUT_CHARS = 4000
@@ -161,11 +160,7 @@ def build_plan(inspection: Inspection) -> AdoptionPlan:
 
 
 def _fetch_node_state(inspection: Inspection, member: str) -> NodeState | None:
-    status, output = inspection.describe(member, "keepalived")
-    try:
-        raw = json.loads(output.strip().rpartition("\n")[2] if status == 0 else "")
-    except ValueError:
-        raise Refused(concat(member, ": ", best_error_line(output))) from None
+    raw = json.loads(inspection.describe(member))
     if raw is None:
         return None
     if isinstance(raw, str):

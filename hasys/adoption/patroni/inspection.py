@@ -82,10 +82,11 @@ def inspect(inspection: Inspection) -> AdoptionPlan:
 def check_virtual_ip(inspection: Inspection, adoption: AdoptionPlan, server: PostgresCluster, address: str) -> None:
     """Add an obstacle for each member that would stop serving ``address``, and a note for one that never served it."""
     ip = ipaddress.ip_interface(address).ip
+    without_warnings = ("sh", "-c", 'exec "$@" 2>/dev/null', "sh")
     query = [*setpriv_prefix(server.user), str(server.bin_dir / "postgres"), "-D", str(server.config.parent)]
     for node in adoption.nodes:
-        status, output = inspection.run_on(node, [*query, "-C", "listen_addresses"])
-        setting = output.strip().rpartition("\n")[2]  # Warnings may precede the value.
+        status, output = inspection.run_on(node, [*without_warnings, *query, "-C", "listen_addresses"])
+        setting = output.strip()
         if status or has_wildcard_for(setting, address):  # The first step refuses a server that hasys cannot find.
             continue
         if not any(str(ip) in _resolve(host) for host in split_list(setting)):

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal
 
-from hasys.api.schema import field_rules, string_formats
+from hasys.api.schema import field_rules
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref
+from hasys.api.schema.node_steps import group_steps
 from hasys.api.schema.resource_claims import StateReader
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
@@ -40,26 +41,13 @@ _TYPE_SPECIFIC_FIELDS: Mapping[
     "cancels": (pb.OperationSpec.Cancel,),
 }
 MAINTENANCE_TYPES = (pb.OperationSpec.StartMaintenance, pb.OperationSpec.EndMaintenance)
-FROM_BACKUP_OPTION = "--from-backup"
-_DRILL_COMMAND = ("hasys", "drill")
 _PROCESSES = ("store", "guard", "agent")
-
-
-def is_backup_drill(spec: pb.OperationSpec) -> bool:
-    """Return whether a ``hasys drill`` command starts the databases from their backups."""
-    return spec.command[-1:] == [FROM_BACKUP_OPTION]
 
 
 def drilled_groups(spec: pb.OperationSpec) -> tuple[str, ...]:
     """Return the groups named by a ``hasys drill`` command, which the agent runs itself, or () for other commands."""
-    groups = spec.command[2:-1] if is_backup_drill(spec) else spec.command[2:]
-    is_default_run = spec.type == pb.OperationSpec.Run and not spec.user
-    is_drill = (
-        is_default_run
-        and tuple(spec.command[:2]) == _DRILL_COMMAND
-        and not any(string_formats.check_label(name) for name in groups)
-    )
-    return tuple(groups) if is_drill else ()
+    call = group_steps.drill.parse(spec.command) if spec.type == pb.OperationSpec.Run and not spec.user else None
+    return tuple(call.arguments["groups"]) if call else ()
 
 
 def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list[Fault]:

@@ -11,9 +11,15 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.kinds import Ref, copy_object, executing_node_of, ref_of, unwrap_resource
+from hasys.api.schema.node_steps.replies import (
+    MAX_REPLY_BYTES,
+    Answer,
+    too_large_message,
+)
 from hasys.api.schema.prose_fields import clear_codes, clear_codes_if_too_large, replace_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import event_time, seconds
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
+from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import msg
 from hasys.model.log_format import escape_to_one_line
 from hasys.store.limits import MAX_OBJECT_BYTES, MAX_REPORTED_EVENT_BYTES
@@ -293,6 +299,10 @@ def _record_run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateM
     result = new.operation.status.run
     result.CopyFrom(run.result)
     result.output = run.result.output[-MAX_OUTPUT_CHARS:]
+    if machine.cluster_level < NODE_REPLIES:
+        result.ClearField("reply")
+    elif len(result.reply.encode()) > MAX_REPLY_BYTES:
+        result.reply = Answer("", too_large_message()).encode()
     if not result.outcome:
         set_prose(result, outcome=msg("api.run_ended", "ended"))
     _sanitize_reported_messages(result, new)

@@ -12,6 +12,7 @@ from hasys.adoption.cluster_review import review_plan
 from hasys.adoption.product import AdoptionPlan, Inspection
 from hasys.adoption.registry import load_product
 from hasys.api.schema.manifest import load
+from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
@@ -22,8 +23,9 @@ from hasys.model.adoption import PRODUCT_NAMES, AdoptionPhase
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.node.membership.machine_verification import load_local_members
+from hasys.node.step_runner import serve_step
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.node_calls import run_on_node
+from hasys.workflows.node_calls import call_step, run_on_node
 from hasys.workflows.protection import adoption as workflow
 
 
@@ -48,7 +50,9 @@ def adopt(
     The nodes finish the handover by themselves if this command is interrupted. See 'hasys docs migration'.
     """
     if describe_node:
-        click.echo(load_product(product).describe_node(config, unit))
+        step = service_steps.describe_setup
+        handler = step.handled_by(lambda product, config, unit: load_product(product).describe_node(config, unit))
+        serve_step(step(product, config, unit).command, lambda: dict([handler]), click.echo)
         return
     node = next((member.name for member in load_local_members(current_cluster_dir().glob("*/node.yaml"))), "")
     records = run_with_client(lambda cluster: workflow.list_adoptions(cluster, product))
@@ -106,7 +110,13 @@ def _inspect(product: str, node: str, config: str, unit: str) -> AdoptionPlan:
         result = run_with_client(lambda cluster: run_on_node(cluster, member, list(command)))
         return result.exit_code, result.output
 
-    inspection = Inspection(node, addresses(of_witnesses=False), addresses(of_witnesses=True), run_on, config, unit)
+    def describe(member: str) -> str:
+        call = service_steps.describe_setup(product, config, unit)
+        return run_with_client(lambda cluster: call_step(cluster, member, call))
+
+    inspection = Inspection(
+        node, addresses(of_witnesses=False), addresses(of_witnesses=True), run_on, config, unit, describe
+    )
     plan = load_product(product).inspect(inspection)
     policy = run_with_client(lambda cluster: cluster.status()).cluster.policy
     fencings = [obj.fencing.metadata.name for obj in run_with_client(lambda cluster: cluster.list("Fencing")).objects]

@@ -151,9 +151,10 @@ def node_hand_over(path: Path) -> None:
 @click.argument("arguments")
 def node_volume(step: str, arguments: str) -> None:
     """Run one step of 'hasys volume' on this node. That command invokes this one on each node."""
-    from hasys.node.volumes.step_command import run_step
+    from hasys.node.step_runner import serve_step
+    from hasys.node.volumes.step_command import get_handlers
 
-    click.echo(run_step(step, arguments))
+    serve_step(["hasys", "node", "volume", step, arguments], get_handlers, click.echo)
 
 
 @node.command("service", hidden=True)
@@ -162,10 +163,10 @@ def node_volume(step: str, arguments: str) -> None:
 def node_service(step: str, argument: str) -> None:
     """Run one step of 'hasys protect' or 'hasys unprotect' on this node. Those commands invoke this one."""
     from hasys.node.config_discovery import load_local_config
-    from hasys.node.protection.step_command import run_step
+    from hasys.node.protection.step_command import get_handlers
+    from hasys.node.step_runner import serve_step
 
-    config = load_local_config()
-    click.echo(run_step(step, argument, config.name, config.path.parent))
+    serve_step(["hasys", "node", "service", step, argument], lambda: get_handlers(load_local_config()), click.echo)
 
 
 @node.command("job", hidden=True)
@@ -175,9 +176,11 @@ def node_service(step: str, argument: str) -> None:
 def node_job(step: str, job_id: str, command: tuple[str, ...]) -> None:
     """Run one step of 'hasys rolling' on this node. That command invokes this one on each node."""
     from hasys.node.config_discovery import load_local_config
-    from hasys.node.jobs import run_step
+    from hasys.node.jobs import get_handlers
+    from hasys.node.step_runner import serve_step
 
-    click.echo(run_step(load_local_config(), step, job_id, command))
+    words = ["hasys", "node", "job", step, job_id, *(["--", *command] if command else [])]
+    serve_step(words, lambda: get_handlers(load_local_config()), click.echo)
 
 
 @store.command("hold")

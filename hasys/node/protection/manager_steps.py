@@ -35,27 +35,19 @@ from hasys.util import dataclass_json, systemd
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.workflows.progress import ignore_progress
 
-MANAGER_STEPS = ("manager-check", "manager-load", "manager-install", "manager-start", "manager-remove")
 _MANAGER = SandboxedService("hasys-manager", "manager: web interface")
 _STANDBY = SandboxedService("hasys-manager-standby", "manager: redirect and emergency instance")
 _LIBRARIES = ("starlette", "uvicorn", "websockets", "sqlalchemy", "alembic", "argon2")
 
 
-def run_manager_step(step: str, data: bytes, node: str) -> object:
-    """Run one of ``MANAGER_STEPS`` with its JSON argument on this machine, which is the cluster's ``node``."""
-    if step == "manager-check":
-        return check_node(dataclass_json.decode(ManagerCheck, data), node)
-    if step == "manager-load":
-        return load_protection()
-    if step == "manager-install":
-        install(dataclass_json.decode(ManagerProtection, data), node)
-    elif step == "manager-start":
-        systemctl("reenable", _STANDBY.unit)
-        systemctl("restart", _STANDBY.unit)
-    else:
-        remove_standby()
-        remove_unused_manager_unit()
-    return None
+def start_standby() -> None:
+    systemctl("reenable", _STANDBY.unit)
+    systemctl("restart", _STANDBY.unit)
+
+
+def remove() -> None:
+    remove_standby()
+    remove_unused_manager_unit()
 
 
 def check_node(request: ManagerCheck, node: str) -> Findings:

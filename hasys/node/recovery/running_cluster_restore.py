@@ -13,11 +13,13 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from hasys.api.client import Client
+from hasys.api.schema.node_steps import job_steps
+from hasys.api.schema.node_steps.base import StepCall
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
-from hasys.model import node_jobs
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, TimedOut
+from hasys.model.node_jobs import JobReport
 from hasys.node.certificates.ca_distribution import local_context
 from hasys.node.installation import systemd_unit_installer
 from hasys.node.recovery import cluster_restore
@@ -27,7 +29,7 @@ from hasys.util import grpc_event_loop, systemd
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.job_steps import StepFailed, new_job_id, run_job_step
+from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback
 
 WAIT_SECONDS = 900.0
@@ -125,23 +127,20 @@ def find_obstacle(config: NodeConfig, views: Sequence[api.MemberView], restored:
 @contextmanager
 def _rejoin_jobs(config: NodeConfig, others: Sequence[Member]) -> Iterator[None]:
     """Start the job on each other member. If that or the block fails, cancel the jobs."""
-    job, names = new_job_id(), [member.name for member in others]
+    job, names = job_steps.new_job_id(), [member.name for member in others]
 
-    async def request(node: str, step: str, arguments: Sequence[str] = ()) -> None:
+    async def request(node: str, call: StepCall[JobReport]) -> None:
         async with Client(local_context(config)) as client:
-            try:
-                await run_job_step(client, node, step, job, arguments, reason=_REASON)
-            except StepFailed as error:
-                raise Refused(concat(node, ": ", error)) from None
+            await call_step(client, node, call, _REASON)
 
     try:
         for position, name in enumerate(names):
-            grpc_event_loop.run(request(name, node_jobs.REJOIN, [config.name, *names[:position]]))
+            grpc_event_loop.run(request(name, job_steps.rejoin(job, [config.name, *names[:position]])))
         yield
     except BaseException:
         for name in names:
             with suppress(HasysError):
-                grpc_event_loop.run(request(name, node_jobs.CANCEL))
+                grpc_event_loop.run(request(name, job_steps.cancel(job)))
         raise
 
 

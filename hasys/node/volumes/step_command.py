@@ -1,41 +1,33 @@
-"""``hasys node volume STEP``: run one step on this node on behalf of a command that manages both nodes.
-
-A step receives its arguments as a JSON object and prints its reply as one line of JSON. The names of the step functions
-and of their parameters are therefore part of the protocol between nodes.
-"""
+"""``hasys node volume STEP``: carry out :mod:`hasys.api.schema.node_steps.volume_steps` on this node."""
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeAlias
 
+from hasys.api.schema.node_steps import volume_steps as steps
+from hasys.api.schema.node_steps.base import (
+    Handlers,
+)
 from hasys.linux.disks.device import number_of
 from hasys.linux.disks.stable_names import stable_name
 from hasys.linux.drbd import VolumeDown
 from hasys.model import drbd_volume_config
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume
-from hasys.model.drbd_volume_config import IMAGE_DIR
+from hasys.model.drbd_volume_config import IMAGE_DIR, from_json
 from hasys.model.errors import Refused
 from hasys.node.config_discovery import load_local_config
+from hasys.node.step_runner import require_root
 from hasys.node.volumes import data_import, provisioning, resize_remove
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import repair as volumes_repair
 from hasys.util.install_hints import install_command
 from hasys.util.quarantine import Origin, Quarantine
 
-Reply: TypeAlias = dict[str, Any]
 
-
-def check(name: str, disk: str, size: int, fs: str) -> Reply:
-    """Check that this node can hold a replica, and report its DRBD version and the minors and ports in use.
-
-    Nothing is changed, except that the DRBD kernel module is loaded.
-    """
+def check(name: str, disk: str, size: int, fs: str) -> steps.HostFacts:
     if not shutil.which(provisioning.MKFS_COMMANDS[fs][0]):
         package = "xfsprogs" if fs == "xfs" else "e2fsprogs"
         raise Refused(
@@ -49,41 +41,19 @@ def check(name: str, disk: str, size: int, fs: str) -> Reply:
     version = volumes_host.drbd_version()
     existing = volumes_host.read_plan(name)
     minors, ports = volumes_host.minors_and_ports_in_use()
-    reply: Reply = {"host": os.uname().nodename, "drbd": version, "minors": minors, "ports": ports}
+    reply: steps.HostFacts = {"host": os.uname().nodename, "drbd": version, "minors": minors, "ports": ports}
     if existing is not None:
-        disk_field = {"disk": stable_name(disk, number_of(disk))} if disk else {}  # the name that the plan uses
-        return {**reply, **disk_field, "plan": existing.to_json()}
-    if disk:
+        reply["plan"] = existing.to_json()
+        if disk:
+            reply["disk"] = stable_name(disk, number_of(disk))  # the name that the plan uses
+    elif disk:
         reply["disk"], reply["size"] = volumes_host.check_disk_empty_and_unused(disk)
     else:
         provisioning.check_new_image(str(IMAGE_DIR / f"{name}.img"), size)
     return reply
 
 
-def make(text: str, node: str) -> Reply:
-    """Provision this node's replica. ``text`` is the plan as JSON."""
-    provisioning.provision_replica(drbd_volume_config.from_json(text), node)
-    return {}
-
-
-def first(text: str) -> Reply:
-    """Make this node's replica the authoritative one and create the file system. ``text`` is the plan as JSON."""
-    provisioning.initialize_first_replica(drbd_volume_config.from_json(text))
-    return {}
-
-
-def used(folder: str) -> Reply:
-    """Report the disk usage of a directory."""
-    return {"bytes": data_import.disk_usage(folder)}
-
-
-def fill(text: str, folder: str) -> Reply:
-    """Copy a directory onto the new volume. ``text`` is the plan as JSON."""
-    return {"filled": data_import.import_directory(drbd_volume_config.from_json(text), folder)}
-
-
-def state(resource: str, device: str) -> Reply:
-    """Report the state of the volume as DRBD sees it on this node."""
+def state(resource: str, device: str) -> steps.VolumeState:
     try:
         volume = volumes_host.read_status(resource, device)
     except VolumeDown as e:
@@ -91,9 +61,8 @@ def state(resource: str, device: str) -> Reply:
     return serialize_volume(volume)
 
 
-def serialize_volume(volume: Volume) -> Reply:
-    """Return the state of a volume as a reply. Amounts are in KiB."""
-    peers = [
+def serialize_volume(volume: Volume) -> steps.VolumeState:
+    peers: list[steps.PeerState] = [
         {
             "name": p.name,
             "state": p.state,
@@ -107,27 +76,14 @@ def serialize_volume(volume: Volume) -> Reply:
     return {"role": volume.role, "disk": volume.disk, "size": volume.size, "peers": peers}
 
 
-def connect(resource: str, device: str, tries: int, every: float) -> Reply:
-    """Reconnect to the peer, and report the reason if DRBD gives up again."""
-    return {"why": volumes_repair.connect(resource, device, tries, every)}
-
-
-def let_go(resource: str, device: str) -> Reply:
-    """Disconnect and demote the victim of a split brain."""
-    volumes_repair.isolate_split_brain_victim(resource, device)
-    return {}
-
-
-def set_aside(resource: str, device: str, folder: str, offset: int) -> Reply:
-    """Copy the next part of the victim's data to a backup image."""
+def set_aside(resource: str, device: str, folder: str, offset: int) -> steps.BackupProgress:
     done, size, image = volumes_repair.back_up_replica(
         resource, device, folder, offset, provisioning.LONG_TIMEOUT_SECONDS
     )
     return {"done": done, "size": size, "image": image}
 
 
-def quarantine(group: str, name: str, device: str, image: str) -> Reply:
-    """List the image of a split-brain victim in this node's quarantine."""
+def quarantine(group: str, name: str, device: str, image: str) -> str:
     origin = Origin(
         "ReplicatedVolume",
         group,
@@ -135,52 +91,17 @@ def quarantine(group: str, name: str, device: str, image: str) -> Reply:
         device,
         msg("volume_step.split_brain_victim", "this replica was discarded to resolve a split brain"),
     )
-    return {"id": Quarantine(load_local_config().quarantine_index_dir).register(origin, Path(image)).id}
+    return Quarantine(load_local_config().quarantine_index_dir).register(origin, Path(image)).id
 
 
-def discard(resource: str) -> Reply:
-    """Reconnect and overwrite this replica with the peer's data."""
-    volumes_repair.discard_changes(resource)
-    return {}
-
-
-def verify(resource: str, device: str) -> Reply:
-    """Start or follow an online comparison of both replicas."""
-    return serialize_volume(volumes_repair.verify(resource, device, provisioning.LONG_TIMEOUT_SECONDS))
-
-
-def renew(resource: str, device: str) -> Reply:
-    """Resync the blocks that the comparison found to differ."""
-    return serialize_volume(volumes_repair.resync_differences(resource, device, provisioning.LONG_TIMEOUT_SECONDS))
-
-
-def known(name: str) -> Reply:
-    """Report the settings of the DRBD volume that hasys created on this node under ``name``, if any."""
+def known(name: str) -> steps.ExistingVolume:
     existing = volumes_host.read_plan(name) if volumes_host.DRBD_CONFIG_DIR.is_dir() else None
     return {} if existing is None else {"plan": existing.to_json()}
 
 
-def may_extend(name: str, node: str, size: int) -> Reply:
-    """Check that the backing storage can grow to ``size`` bytes."""
-    resize_remove.check_can_extend(_require_plan(name).replica_on(node), size)
-    return {}
-
-
-def extend(name: str, node: str, size: int) -> Reply:
-    """Grow the backing storage to ``size`` bytes."""
-    resize_remove.extend_backing_storage(_require_plan(name).replica_on(node), size)
-    return {}
-
-
-def grow(resource: str, device: str) -> Reply:
-    """Grow the DRBD device and its file system, and report the sizes before and after."""
+def grow(resource: str, device: str) -> steps.Growth:
     before, after = resize_remove.grow_file_system(resource, device)
     return {"before": before, "after": after}
-
-
-def unmake(name: str, node: str, erase: bool) -> Reply:
-    """Remove this node's replica from DRBD, and report where its data remains."""
-    return {"left": resize_remove.remove_replica(_require_plan(name), node, erase=erase)}
 
 
 def _require_plan(name: str) -> drbd_volume_config.VolumePlan:
@@ -197,41 +118,41 @@ def _require_plan(name: str) -> drbd_volume_config.VolumePlan:
     return existing
 
 
-STEPS: dict[str, Callable[..., Reply]] = {
-    step.__name__: step
-    for step in (
-        check, make, first, used, fill, state, connect, let_go, set_aside, quarantine, discard, verify, renew, known,
-        may_extend, extend, grow, unmake,
-    )
-}  # fmt: skip
-
-
-def run_step(step: str, arguments: str) -> str:
-    """Run one step of a DRBD volume command on this node, and return its reply as JSON.
-
-    ``arguments`` is JSON-encoded. Raises ``HasysError``.
-    """
-    if os.geteuid() != 0:
-        raise Refused(msg("volume_step.root_required", "this command requires root; run it as root or with sudo"))
-    if step not in STEPS:
-        raise Refused(
-            msg(
-                "volume_step.version_mismatch",
-                "{step}: this node runs a different version of hasys; install the same version on all nodes",
-                step=step,
-            )
+def get_handlers() -> Handlers:
+    """Return the handler of each step. Raises :class:`Refused` without root."""
+    require_root()
+    seconds = provisioning.LONG_TIMEOUT_SECONDS
+    return dict(
+        (
+            steps.check.handled_by(check),
+            steps.make.handled_by(lambda text, node: provisioning.provision_replica(from_json(text), node)),
+            steps.first.handled_by(lambda text: provisioning.initialize_first_replica(from_json(text))),
+            steps.used.handled_by(lambda folder: data_import.disk_usage(folder)),
+            steps.fill.handled_by(lambda text, folder: data_import.import_directory(from_json(text), folder)),
+            steps.state.handled_by(state),
+            steps.connect.handled_by(volumes_repair.connect),
+            steps.let_go.handled_by(volumes_repair.isolate_split_brain_victim),
+            steps.set_aside.handled_by(set_aside),
+            steps.quarantine.handled_by(quarantine),
+            steps.discard.handled_by(volumes_repair.discard_changes),
+            steps.verify.handled_by(
+                lambda resource, device: serialize_volume(volumes_repair.verify(resource, device, seconds))
+            ),
+            steps.renew.handled_by(
+                lambda resource, device: serialize_volume(volumes_repair.resync_differences(resource, device, seconds))
+            ),
+            steps.known.handled_by(known),
+            steps.may_extend.handled_by(
+                lambda name, node, size: resize_remove.check_can_extend(_require_plan(name).replica_on(node), size)
+            ),
+            steps.extend.handled_by(
+                lambda name, node, size: resize_remove.extend_backing_storage(
+                    _require_plan(name).replica_on(node), size
+                )
+            ),
+            steps.grow.handled_by(grow),
+            steps.unmake.handled_by(
+                lambda name, node, erase: resize_remove.remove_replica(_require_plan(name), node, erase=erase)
+            ),
         )
-    try:
-        kwargs = json.loads(arguments)
-        reply = STEPS[step](**kwargs)
-    except (TypeError, ValueError) as e:
-        raise Refused(
-            msg(
-                "volume_step.version_mismatch",
-                "{step}: this node runs a different version of hasys; install the same version on all nodes",
-                step=step,
-            )
-        ) from e
-    except OSError as e:
-        raise Refused(f"{e.filename or step}: {e.strerror or e}") from None
-    return json.dumps(reply)
+    )

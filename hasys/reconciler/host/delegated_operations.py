@@ -11,19 +11,37 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
+from types import NoneType
+from typing import Any
 
 import anyio
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.fence_levels import explain_shared_levels
 from hasys.api.schema.kinds import executing_node_of
-from hasys.api.schema.operation_validation import drilled_groups, is_backup_drill
+from hasys.api.schema.node_steps import group_steps, postgresql_steps  # noqa: F401  # Importing registers the steps.
+from hasys.api.schema.node_steps.base import (
+    CheckFailed,
+    InAgent,
+    NodeStep,
+    StepCall,
+    parse_command,
+)
+from hasys.api.schema.node_steps.replies import (
+    MAX_REPLY_BYTES,
+    REPLY_FILE_VARIABLE,
+    WHOLE_OUTPUT_BYTES,
+    Answer,
+    too_large_message,
+    write_reply,
+)
+from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
+from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.coded_messages import concat, msg
-from hasys.model.database_request import DatabaseRequest
-from hasys.model.errors import HasysError
-from hasys.model.replica_rebuild import RebuildRequest
+from hasys.model.errors import HasysError, Refused
+from hasys.model.output_decoding import decode_output
 from hasys.reconciler.cluster.store_client import AgentReport, set_reported_prose
 from hasys.reconciler.drills.coordinator import DrillInconclusive
 from hasys.reconciler.host.process_restarter import ProcessRestarter
@@ -33,6 +51,7 @@ from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
+from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -44,7 +63,6 @@ REPORT_RETRY_SECONDS = 1.0
 """The delay before a result is reported again."""
 MAX_CONCURRENT = 8
 """The number of operations that run concurrently. Additional ones wait."""
-COMPARE_COMMAND = ("hasys", "directory", "compare")
 DEFAULT_TIMEOUT_SECONDS = 60.0
 """The timeout for an operation that does not specify one."""
 
@@ -63,20 +81,17 @@ class CommandExecutor:
         outputs: OutputFiles,
         report: Callable[[AgentReport], Awaitable[Sequence[str]]],
         restarter: ProcessRestarter,
-        verify: Callable[[str], Awaitable[tuple[bool, str]]],
+        get_handler: Callable[[NodeStep[..., Any]], Awaitable[Callable[..., Awaitable[object]]]],
         drill: Callable[[Sequence[str], float, bool], Awaitable[pb.DrillReport]],
         config_file: Path | None = None,
-        rebuild: Callable[[RebuildRequest], Awaitable[None]] | None = None,
-        handle_database_request: Callable[[DatabaseRequest], Awaitable[str]] | None = None,
         *,
         get_fencings: Callable[[], Iterable[pb.Fencing]],
+        get_level: Callable[[], int],
     ) -> None:
         """Create the executor.
 
-        ``verify`` compares all replicas of a group's directories and returns whether they are identical, with a report.
+        ``get_handler`` returns the handler of a step that runs in the agent, except for drills.
         ``drill`` drills groups with a timeout in seconds, from their backups if its last argument is true.
-        ``rebuild`` rebuilds replicas on this node.
-        ``handle_database_request`` acts on a PostgreSQL replica of this node, and returns the output.
         """
         self._node = node
         self._cgroup = cgroup
@@ -84,10 +99,9 @@ class CommandExecutor:
         self._outputs = outputs
         self._report = report
         self._restarter = restarter
-        self._verify = verify
+        self._get_handler = get_handler
         self._drill = drill
-        self._rebuild = rebuild
-        self._handle_database_request = handle_database_request
+        self._get_level = get_level
         self._get_fencings = get_fencings
         self._environment = {CONFIG_VARIABLE: str(config_file)} if config_file else {}
         self._started: set[str] = set()
@@ -158,52 +172,57 @@ class CommandExecutor:
     async def _run_operation_by_type(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
         if spec.type == pb.OperationSpec.Fence:
             return await self._run_fence_agent(spec)
-        if spec.type == pb.OperationSpec.Run and tuple(spec.command[:3]) == COMPARE_COMMAND and len(spec.command) == 4:
-            return await self._run_replica_verification(spec)
-        if drilled_groups(spec):
-            return await self._run_drill(spec)
-        if spec.type == pb.OperationSpec.Run and self._rebuild and (request := RebuildRequest.parse(spec.command)):
-            return await _run_rebuild(partial(self._rebuild, request), spec)
-        if self._handle_database_request and (database_request := DatabaseRequest.parse(spec.command)):
-            return await _run_database_request(partial(self._handle_database_request, database_request), spec)
         if spec.type == pb.OperationSpec.Run:
-            return await self._run_command(name, spec)
+            log.warning("%s runs %s as %s", spec.actor, list(spec.command), spec.user or "root")
+            timeout = spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS
+            as_answer = spec.wants_reply and self._get_level() >= NODE_REPLIES
+            if not spec.user and (call := parse_command(spec.command)) and call.step.in_agent:
+                return await self._run_step(call, call.step.in_agent, timeout, as_answer)
+            return await self._run_command(name, spec, timeout, as_answer)
         log.warning("%s is restarting the %s", spec.actor, spec.role)
         try:
             return _build_result(await self._restarter.restart(spec.role), exited=True)
         except HasysError as e:
             return _build_result(str(e))
 
-    async def _run_replica_verification(self, spec: pb.OperationSpec) -> pb.RunResult:
-        """Compare a group's replicas inside the agent, because only the agent talks to the directory worker."""
+    async def _run_step(self, call: StepCall[Any], how: InAgent, timeout: float, as_answer: bool) -> pb.RunResult:
+        step, output = call.step, ""
         try:
-            with anyio.fail_after(spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS):
-                is_identical, details = await self._verify(spec.command[3])
-        except TimeoutError:
-            return _build_result(
-                msg("agent.verify_continues", "timed out; the comparison continues and reports differences as events")
-            )
-        except HasysError as e:
-            return _build_result(str(e), exited=True, exit_code=1, output=str(e))
-        return _build_result(
-            msg("agent.verify_finished", "compared"), exited=True, exit_code=0 if is_identical else 1, output=details
-        )
-
-    async def _run_drill(self, spec: pb.OperationSpec) -> pb.RunResult:
-        """Run a drill, and store its report in the groups before the operation ends."""
-        try:
-            result = await self._drill(
-                drilled_groups(spec),
-                spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS,
-                is_backup_drill(spec),
-            )
+            with anyio.move_on_after(timeout if how.describe_timeout else None) as scope:
+                is_drill = step is group_steps.drill
+                handler = partial(self._run_drill, timeout) if is_drill else await self._get_handler(step)
+                value = await handler(*call.arguments.values())
+            if how.describe_timeout and scope.cancelled_caught:
+                return _build_result(how.describe_timeout(timeout))
+            text = "" if step.hints["return"] is NoneType else write_reply(step, value, as_answer=as_answer)
+            if not as_answer:
+                return _build_result(how.done, exited=True, output=text)
+            if text and not step.is_internal:  # The history shows the result of a user's own command.
+                output = step.reply.write(value)
+            return _build_result(how.done, exited=True, output=output, reply=text)
         except DrillInconclusive as e:
             return _build_result(str(e))
+        except CheckFailed as e:
+            outcome, error, output = how.done, str(e), str(e)
         except HasysError as e:
-            return _build_result(str(e), exited=True, exit_code=1)
+            outcome = error = str(e)
+        except Exception as e:  # Do not affect the groups on this node.
+            log.exception("unexpected error in %s", call.command)
+            outcome = error = msg(
+                "agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e
+            )
+        reply = Answer("", error).encode() if as_answer else ""
+        return _build_result(outcome, exited=True, exit_code=1, output=output, reply=reply)
+
+    async def _run_drill(self, timeout: float, groups: Sequence[str], from_backup: bool) -> None:
+        """Run a drill, and store its report in the groups before the operation ends."""
+        try:
+            result = await self._drill(groups, timeout, from_backup)
+        except OSError as e:
+            raise DrillInconclusive(str(e)) from None
         await self._send_report(AgentReport(drills=(result,)))
-        outcome = get_prose(result, "trouble") or msg("agent.drill_passed", "passed")
-        return _build_result(outcome, exited=True, exit_code=1 if result.trouble else 0)
+        if result.trouble:
+            raise Refused(get_prose(result, "trouble"))
 
     async def _run_fence_agent(self, spec: pb.OperationSpec) -> pb.RunResult:
         log.warning("fencing %s: %s", spec.node, spec.reason)
@@ -216,14 +235,13 @@ class CommandExecutor:
             return _build_result(str(e), exited=True, exit_code=1)
         return _build_result(outcome, exited=True)
 
-    async def _run_command(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
-        log.warning("%s runs %s as %s", spec.actor, list(spec.command), spec.user or "root")
+    async def _run_command(self, name: str, spec: pb.OperationSpec, timeout: float, as_answer: bool) -> pb.RunResult:
         file = self._outputs.ensure_file(RECORD_GROUP, name)
-        timeout = spec.timeout.ToNanoseconds() / 1e9 if spec.HasField("timeout") else DEFAULT_TIMEOUT_SECONDS
+        reply_file, environment = file.with_suffix(".reply"), dict(self._environment)
+        if as_answer and spec.command[0] == "hasys":
+            environment[REPLY_FILE_VARIABLE] = str(reply_file)
         try:
-            command = CommandSpec(
-                _resolve_hasys_executable(spec.command), spec.user or "root", environment=self._environment
-            )
+            command = CommandSpec(_resolve_hasys_executable(spec.command), spec.user or "root", environment=environment)
             result = await script_runner.run(
                 command, Cgroup(self._cgroup.path / f"run.{name}"), output_files.pipe_path(file), timeout
             )
@@ -232,9 +250,24 @@ class CommandExecutor:
         finally:
             self._outputs.drain_pipe_to_file(file)
             output_tail = output_files.tail(file)
+            reply = (read_or_empty(reply_file).decode() or self._answer_with_output(file)) if as_answer else ""
+            reply_file.unlink(missing_ok=True)
             self._outputs.remove(file)
         exited = result.code is not None
-        return _build_result(result.cause, exited=exited, exit_code=result.code or 0, output=output_tail)
+        return _build_result(result.cause, exited=exited, exit_code=result.code or 0, output=output_tail, reply=reply)
+
+    def _answer_with_output(self, file: Path) -> str:
+        """Return an answer with the whole output of a program, or "" if the end that a result includes is all of it."""
+        data, size = read_or_empty(file), self._outputs.received_bytes(file)
+        if size > MAX_REPLY_BYTES:
+            return Answer("", too_large_message()).encode()
+        if len(data) < size:
+            lost = msg(
+                "node_call.output_lost", "cannot save the output in {path}; free some space there", path=file.parent
+            )
+            return Answer("", lost).encode()
+        text = decode_output(data)
+        return Answer(text).encode() if max(size, len(text.encode())) > WHOLE_OUTPUT_BYTES else ""
 
     async def _send_report(self, report: AgentReport) -> None:
         """Send a report, retrying until it is accepted or permanently refused."""
@@ -248,44 +281,10 @@ class CommandExecutor:
                 await anyio.sleep(REPORT_RETRY_SECONDS)
 
 
-async def _run_rebuild(rebuild: Callable[[], Awaitable[None]], spec: pb.OperationSpec) -> pb.RunResult:
-    """Rebuild replicas inside the agent, which alone controls their processes."""
-    log.warning("%s runs %s", spec.actor, list(spec.command))
-    with anyio.move_on_after(spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS):
-        try:
-            await rebuild()
-        except HasysError as e:
-            return _build_result(str(e), exited=True, exit_code=1)
-        return _build_result(msg("replica_rebuild.finished", "rebuilt"), exited=True)
-    return _build_result(
-        msg("replica_rebuild.continues", "the rebuild has not finished yet; 'hasys status' shows its progress")
-    )
-
-
-async def _run_database_request(handle: Callable[[], Awaitable[str]], spec: pb.OperationSpec) -> pb.RunResult:
-    """Act on a PostgreSQL replica inside the agent, which alone controls its server."""
-    log.warning("%s runs %s", spec.actor, list(spec.command))
-    timeout = spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS
-    with anyio.move_on_after(timeout):
-        try:
-            return _build_result(msg("database_request.done", "done"), exited=True, output=await handle())
-        except HasysError as e:
-            return _build_result(str(e), exited=True, exit_code=1)
-        except Exception as e:  # Do not affect the groups on this node.
-            log.exception("unexpected error in %s", list(spec.command))
-            error = msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e)
-            return _build_result(error, exited=True, exit_code=1)
-    return _build_result(
-        msg(
-            "database_request.timed_out",
-            "no result after {seconds:g} s; check the state with 'hasys postgresql status'",
-            seconds=timeout,
-        )
-    )
-
-
-def _build_result(outcome: str, *, exited: bool = False, exit_code: int = 0, output: str = "") -> pb.RunResult:
-    result = pb.RunResult(exited=exited, exit_code=exit_code, output=output)
+def _build_result(
+    outcome: str, *, exited: bool = False, exit_code: int = 0, output: str = "", reply: str = ""
+) -> pb.RunResult:
+    result = pb.RunResult(exited=exited, exit_code=exit_code, output=output, reply=reply)
     set_reported_prose(result, outcome=outcome)
     return result
 

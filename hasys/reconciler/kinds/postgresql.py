@@ -5,9 +5,8 @@ from __future__ import annotations
 from hasys.reconciler.components import Components
 from hasys.reconciler.replicas.interfaces import (
     DATABASE_REPLICAS,
-    DATABASE_REQUESTS,
 )
-from hasys.reconciler.replicas.postgresql.database_requests import handle_database_request
+from hasys.reconciler.replicas.postgresql.database_requests import get_handlers
 from hasys.reconciler.replicas.postgresql.manager import PostgresContext, PostgresReplicaManager, make_replica_factory
 from hasys.reconciler.replicas.postgresql.two_node_record_keeper import TwoNodeContext
 from hasys.resources.postgresql.kind_registration import GET_REPLICA
@@ -42,6 +41,6 @@ async def wire(agent: Components) -> None:
         config.guard_socket,
     )
     agent.services[DATABASE_REPLICAS] = manager = PostgresReplicaManager(context)
-    agent.services[DATABASE_REQUESTS] = lambda request: handle_database_request(request, agent.node, manager)
+    agent.step_handlers.update(get_handlers(agent.node, manager))
     agent.services[GET_REPLICA] = manager.get_or_create_replica
     agent.replicas.managers.append(manager)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from hasys.api.schema.node_steps import group_steps
 from hasys.reconciler.components import Components
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
@@ -45,4 +46,5 @@ async def wire(agent: Components) -> None:
     )
     agent.services[DIRECTORY_REPLICAS] = manager = DirectoryReplicaManager(context, agent.port.ensure_listening)
     agent.services[GET_WORKER] = manager.ensure_worker_supervisor
+    agent.step_handlers.update([group_steps.compare_directories.handled_by(manager.verify_replicas)])
     agent.replicas.managers.append(manager)

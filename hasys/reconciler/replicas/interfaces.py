@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from hasys.model.database_request import DatabaseRequest
 from hasys.model.errors import Refused
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.resources.kind_registration import ServiceKey
@@ -17,7 +15,6 @@ if TYPE_CHECKING:
 
 
 DATABASE_REPLICAS: ServiceKey[PostgresReplicaManager] = ServiceKey()
-DATABASE_REQUESTS: ServiceKey[Callable[[DatabaseRequest], Awaitable[str]]] = ServiceKey()
 DIRECTORY_REPLICAS: ServiceKey[DirectoryReplicaManager] = ServiceKey()
 
 

@@ -51,6 +51,10 @@ class OutputFiles:
         if file in self._pipes:
             self._pipes[file].drain()
 
+    def received_bytes(self, file: Path) -> int:
+        """Return how much output has been drained for ``file``, including the part that was not retained."""
+        return self._pipes[file].received_bytes if file in self._pipes else 0
+
     def remove(self, file: Path) -> None:
         """Remove the output file and the pipe of one program."""
         if file in self._pipes:
@@ -96,6 +100,7 @@ class _OutputPipe:
         self._path = pipe_path(file)
         self._scope: anyio.CancelScope | None = None
         self._closed = False
+        self.received_bytes = 0
         file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         with contextlib.suppress(FileExistsError):
             os.mkfifo(self._path, 0o600)
@@ -128,6 +133,7 @@ class _OutputPipe:
         """Read at most one pipe's capacity, and append the end of that data to the file."""
         try:
             data = os.read(self._fd, PIPE_BYTES)
+            self.received_bytes += len(data)
             with self._file.open("ab") as f:
                 f.write(data[-RETAINED_BYTES:])
                 size = f.tell()

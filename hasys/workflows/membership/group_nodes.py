@@ -13,16 +13,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import Resource, ref_of, unwrap_resource, wrap
-from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, Refused
+from hasys.model.failure_reason_extraction import best_error_line
 from hasys.placement.replicated_data import data_of
 from hasys.placement.replicated_data.base import ReplicatedData
 from hasys.store.leader.placement_input_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
+from hasys.workflows.node_calls import run_on_node
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -125,23 +125,24 @@ async def query_interfaces(client: Client, node: str) -> Interfaces:
     if member_from_proto(node, (await client.get("Node", node)).node.spec).has_store:
         return {facts.name: facts.addresses for facts in (await client.inventory(node)).interfaces}
     # Only a store serves the inventory, but every agent runs commands.
-    spec = pb.OperationSpec(type=pb.OperationSpec.Run, internal=True, node=node, command=_LIST_ADDRESSES)
-    spec.timeout.FromSeconds(_LIST_TIMEOUT_SECONDS)
-    status = (await run_operation(client, spec, _LIST_TIMEOUT_SECONDS + TIMEOUT_MARGIN_SECONDS)).status
-    if status.state == "Failed" or status.run.exit_code:
+    try:
+        result = await run_on_node(client, node, list(_LIST_ADDRESSES), _LIST_TIMEOUT_SECONDS)
+        if result.exit_code:
+            raise Refused(best_error_line(result.output))
+    except Refused as error:
         raise Refused(
             msg(
                 "group_nodes.interfaces_unknown",
                 "cannot list the addresses of {node}: {message}; check that iproute2 is installed there",
                 node=node,
-                message=get_prose(status, "message"),
+                message=error,
             )
-        )
-    return parse_interfaces(status.run.output)
+        ) from None
+    return parse_interfaces(result.output)
 
 
 def parse_interfaces(output: str) -> Interfaces:
-    """Return the addresses in the output of ``ip -oneline address``, whose first line may be incomplete."""
+    """Return the addresses in the output of ``ip -oneline address``."""
     interfaces: dict[str, list[str]] = {}
     for name, address in re.findall(r"^\d+: (\S+) +inet6? (\S+)", output, re.MULTILINE):
         interfaces.setdefault(name, []).append(address)

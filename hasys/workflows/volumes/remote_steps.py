@@ -82,7 +82,7 @@ async def query_states(cluster: Client, volume: VolumeInfo) -> dict[str, VolumeS
             return await call_step(
                 cluster, node, volume_steps.state(*volume.drbd), f"hasys volume status {volume.name}"
             )
-        except Refused as e:
+        except (Refused, CallError) as e:
             return {"down": e.reason if isinstance(e, CallError) else str(e)}
 
     return dict(zip(volume.nodes, await asyncio.gather(*map(query_node, volume.nodes)), strict=True))

@@ -16,6 +16,7 @@ import pytest
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import RESOURCES, wrap
+from hasys.api.schema.node_steps import group_steps
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
@@ -250,7 +251,7 @@ async def test_ocf_leftovers_are_served_without_store_and_disk_cache(config: Nod
 async def test_concurrent_requests_for_an_unused_kind_are_refused(config: NodeConfig, imports: Imports) -> None:
     async def compare() -> None:
         with pytest.raises(Refused, match="web"):
-            await agent._verify_directories("web")
+            await (await agent._get_step_handler(group_steps.compare_directories))("web")
 
     async with running_agent(config) as agent, anyio.create_task_group() as tasks:
         tasks.start_soon(compare)

@@ -117,8 +117,11 @@ def operations() -> list[pb.Operation]:
     def operation(text: Text, operation_type: str, group: str, **spec: Any) -> pb.Operation:
         return filled(pb.Operation, text, spec=filled(pb.OperationSpec, text, type=operation_type, group=group, **spec))
 
+    own_drill = operation(own, "Run", "", command=["hasys", "drill", OWN], user="")
+    own_drill.status.run.reply = f"{COMMAND}.RunResult.reply"
     return [
         operation(own, "Switchover", OWN),
+        own_drill,
         operation(marked(SECRET), "Switchover", OTHER, actor="lee"),  # from before lee lost the role in that group
         operation(marked(SECRET), "Drain", ""),
         operation(marked(SECRET), "Run", "", command=["hasys", "drill", OWN, OTHER], user=""),

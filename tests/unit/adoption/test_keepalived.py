@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import asdict
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -169,7 +170,7 @@ def test_check_moves_the_group_only_if_its_weight_did(tmp_path: Path, weight: in
 def test_state_of_a_member_has_no_password_and_an_old_member_is_refused(tmp_path: Path) -> None:
     state = planning.read_node_state(install(tmp_path, "n2", checked("echo s3cret")), set())
     raw = asdict(state)
-    inspection = Inspection("n1", {}, {}, lambda node, command: (0, json.dumps(raw)))
+    inspection = Inspection("n1", {}, {}, Mock(), describe=lambda node: json.dumps(raw))
     assert "s3cret" not in json.dumps(raw)
     assert planning._fetch_node_state(inspection, "n2") == state
     del raw["behaviors"]
@@ -187,5 +188,5 @@ def test_doctor_warns_about_an_adoption_without_a_comparison(tmp_path: Path) -> 
 def test_state_with_many_instances_fits_into_the_output_of_a_command(tmp_path: Path) -> None:
     text = "".join(instance(f"web{n}", address=f"192.0.2.{n}", more="notify /bin/echo") for n in range(1, 101))
     state = planning.read_node_state(install(tmp_path, "n2", text), set())
-    inspection = Inspection("n1", {}, {}, lambda node, command: (0, planning.encode_state(state)[-4096:]))
+    inspection = Inspection("n1", {}, {}, Mock(), describe=lambda node: planning.encode_state(state)[-4096:])
     assert planning._fetch_node_state(inspection, "n2") == state

@@ -5,11 +5,15 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.client.caller_certificate_identity import NODE, Caller
+from hasys.api.schema.kinds import Ref
+from hasys.api.schema.node_steps.replies import MAX_REPLY_BYTES, Answer, too_large_message
 from hasys.api.server.agent_reports import MAX_OUTPUT_CHARS, plan_report_mutations
+from hasys.model.cluster_level import NODE_REPLIES
+from hasys.store.state_machine import LARGE_REPLY_OPERATIONS, ClusterStateMachine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.support.store.builders import CommandLog
+from tests.support.store.builders import CommandLog, operation
 
 
 def store_with_operation(state: str, **spec: object) -> CommandLog:
@@ -25,9 +29,9 @@ def store_with_operation(state: str, **spec: object) -> CommandLog:
 
 
 def report(
-    log: CommandLog, node: str = "n1", name: str = "run-x", output: str = "hi\n"
+    log: CommandLog, node: str = "n1", name: str = "run-x", output: str = "hi\n", reply: str = ""
 ) -> tuple[list[str], list[Mutation]]:
-    result = pb.RunResult(outcome="exit status 3\nx", exited=True, exit_code=3, output=output)
+    result = pb.RunResult(outcome="exit status 3\nx", exited=True, exit_code=3, output=output, reply=reply)
     request = api_pb2.ReportRequest(node=node, runs=[api_pb2.RunReport(operation=name, result=result)])
     return plan_report_mutations(request, Caller(NODE, node), log.machine)
 
@@ -55,3 +59,31 @@ def test_result_is_refused_for_foreign_or_not_running_command(
     log: CommandLog, node: str, name: str, reason: str
 ) -> None:
     assert report(log, node, name) == ([f"Operation/{name}: {reason}"], [])
+
+
+def test_reply_is_stored_whole_and_only_from_its_level(monkeypatch: pytest.MonkeyPatch) -> None:
+    log, largest = store_with_operation("Running"), "x" * MAX_REPLY_BYTES
+    for level, reply, expected in (
+        (NODE_REPLIES - 1, "x", ""),
+        (NODE_REPLIES, largest, largest),
+        (NODE_REPLIES, largest + "x", Answer("", too_large_message()).encode()),
+    ):
+        monkeypatch.setattr(ClusterStateMachine, "cluster_level", level)
+        _, (mutation,) = report(log, reply=reply)
+        assert mutation.put_status.operation.status.run.reply == expected
+
+
+def test_old_large_replies_are_dropped_alike_after_a_replay_and_after_a_snapshot() -> None:
+    replayed, restored = CommandLog(), CommandLog()
+    replies = ["small", *["x" * 5_000] * (LARGE_REPLY_OPERATIONS + 3)]
+    names = [f"run-{999 - number}" for number in range(len(replies))]
+    for name, reply in zip(names, replies, strict=True):
+        finished = operation(name)
+        finished.operation.status.state, finished.operation.status.run.reply = "Succeeded", reply
+        for log in (replayed, restored):
+            assert log.apply(Mutation(put_spec=operation(name)), Mutation(put_status=finished)).done
+        restored.machine.restore(restored.index, restored.machine.snapshot())
+    stored = [replayed.stored(Ref("Operation", "", name)).operation.status.run.reply for name in names]
+    assert stored == ["small", "{}", "{}", "{}", *replies[4:]]
+    assert replayed.machine.snapshot() == restored.machine.snapshot()
+    assert replayed.machine._store.total_bytes == restored.machine._store.total_bytes

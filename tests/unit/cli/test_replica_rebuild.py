@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from hasys.api.schema.node_steps import group_steps
+from hasys.api.schema.node_steps.base import (
+    parse_command,
+)
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
@@ -48,7 +52,7 @@ def cluster_objects(
 def test_named_or_broken_replicas_are_chosen(broken: str, names: tuple[str, ...], expected: RebuildRequest) -> None:
     plan = plan_rebuild(cluster_objects(broken=broken), "shop", "n2", names)
     assert (plan.request, plan.source) == (expected, "n1")
-    assert RebuildRequest.parse(plan.request.to_command()) == expected
+    assert parse_command(group_steps.rebuild(plan.request).command) == group_steps.rebuild(expected)
 
 
 @pytest.mark.parametrize(
@@ -77,7 +81,7 @@ def test_mistyped_resource_does_not_rebuild_the_others() -> None:
 
 
 def test_command_that_a_user_typed_is_not_a_request() -> None:
-    assert RebuildRequest.parse(["hasys", "replica", "rebuild", "shop", "n2", "--yes"]) is None
+    assert parse_command(["hasys", "replica", "rebuild", "shop", "n2", "--yes"]) is None
 
 
 def test_rebuild_is_not_advised_for_a_directory_that_does_not_exist() -> None:

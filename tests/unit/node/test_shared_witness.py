@@ -112,7 +112,7 @@ def test_machine_never_has_two_votes_in_one_cluster(create: CreateWitness, tmp_p
 def test_worker_runs_no_job(create: CreateWitness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(states.WORKER_VARIABLE, "1")
     with pytest.raises(Refused, match=pattern("job.shared_witness")):
-        jobs.run_step(create("shop"), "check", "none")
+        jobs.get_handlers(create("shop"))
 
 
 def rewrite_every_file(data: Path) -> None:

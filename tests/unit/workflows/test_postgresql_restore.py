@@ -9,7 +9,7 @@ import pytest
 
 from hasys.model.cluster_level import POSTGRESQL_OPERATIONS
 from hasys.model.errors import Refused
-from hasys.model.postgresql_restore import CANCEL_ACTION, COMMIT_ACTION, PREPARE_ACTION, RecoveryResult, RecoveryTarget
+from hasys.model.postgresql_restore import RecoveryResult, RecoveryTarget
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.postgresql import restore as postgresql_restore
@@ -87,10 +87,10 @@ class FakeCluster:
 
     async def call_step(self, _: object, node: str, call: Any) -> RecoveryResult:
         self.steps.append(action := call.command[5])
-        if action == COMMIT_ACTION and self.starts_during_commit:
+        if action == "restore-commit" and self.starts_during_commit:
             self._start("n2")
         else:
-            self._is_committed = action == COMMIT_ACTION
+            self._is_committed = action == "restore-commit"
         return replace(COMPLETE, is_complete=self.incomplete_from not in self.steps)
 
     async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
@@ -112,8 +112,8 @@ class FakeCluster:
 @pytest.mark.parametrize(
     ("incomplete_from", "steps"),
     [
-        (PREPARE_ACTION, [PREPARE_ACTION, CANCEL_ACTION]),
-        (COMMIT_ACTION, [PREPARE_ACTION, "Stop", COMMIT_ACTION, CANCEL_ACTION, "Start"]),
+        ("restore-prepare", ["restore-prepare", "restore-cancel"]),
+        ("restore-commit", ["restore-prepare", "Stop", "restore-commit", "restore-cancel", "Start"]),
     ],
 )
 async def test_a_restore_that_became_incomplete_after_its_confirmation_is_not_installed(
@@ -129,7 +129,7 @@ async def test_a_restore_that_became_incomplete_after_its_confirmation_is_not_in
 @pytest.mark.anyio
 async def test_an_incomplete_restore_is_installed_once_it_is_confirmed(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = FakeCluster(monkeypatch)
-    cluster.incomplete_from = PREPARE_ACTION
+    cluster.incomplete_from = "restore-prepare"
     assert not (await cluster.install("n1", replace(COMPLETE, is_complete=False))).is_complete
     assert (cluster.steps[-1], cluster.record.primary) == ("Failover", "n1")
 
@@ -154,4 +154,4 @@ async def test_a_copy_becomes_read_only_before_its_group_stops(monkeypatch: pyte
 
     cluster = Cluster(monkeypatch)
     await cluster.install("n2", replace(COMPLETE, is_copy=True))
-    assert cluster.steps == [PREPARE_ACTION, "readOnly=True", "Stop", COMMIT_ACTION, "Start"]
+    assert cluster.steps == ["restore-prepare", "readOnly=True", "Stop", "restore-commit", "Start"]

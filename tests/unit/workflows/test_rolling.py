@@ -65,7 +65,7 @@ class FakeCluster:
     def _run_job_step(self, spec: pb.OperationSpec) -> JobReport:
         step, job, *command = spec.command[len(node_jobs.JOB_COMMAND) :]
         is_reboot, is_new = tuple(command[1:]) == runner.REBOOT_COMMAND, job not in self._jobs
-        if step == node_jobs.START and is_new:
+        if step == "start" and is_new:
             self._jobs.add(job)
             self.log.append(f"{'reboot' if is_reboot else command[1]} {spec.node}")
         if self.lost_replies:

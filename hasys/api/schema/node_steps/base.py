@@ -15,6 +15,7 @@ from functools import cached_property
 from typing import Any, Generic, NamedTuple, ParamSpec, TypeAlias, TypeVar, get_type_hints
 
 from hasys.api.schema.node_steps.formats import FORMAT_ERRORS, JSON, JSON_OBJECT, ArgumentFormat, ReplyFormat
+from hasys.model.errors import Refused
 
 Request = ParamSpec("Request")
 Reply = TypeVar("Reply")
@@ -30,6 +31,12 @@ class InAgent(NamedTuple):
     """The outcome that the history shows."""
     describe_timeout: Callable[[float], str] | None
     """Returns the outcome after that many seconds. None if the handler limits its own duration."""
+    kind: str = ""
+    """The field name of the kind of resource whose node services include the handler, if any."""
+
+
+class CheckFailed(Refused):
+    """A step in the agent is done, with a negative result. The message goes to the output and not into an event."""
 
 
 @dataclass(eq=False)

@@ -13,6 +13,7 @@ from hasys.model.replica_rebuild import RebuildRequest
 _COMPARISON = InAgent(
     msg("agent.verify_finished", "compared"),
     lambda _: msg("agent.verify_continues", "timed out; the comparison continues and reports differences as events"),
+    kind="replicated_directory",
 )
 _REBUILD = InAgent(
     msg("replica_rebuild.finished", "rebuilt"),

@@ -27,6 +27,7 @@ _IN_AGENT = InAgent(
         "no result after {seconds:g} s; check the state with 'hasys postgresql status'",
         seconds=seconds,
     ),
+    kind="postgresql",
 )
 
 

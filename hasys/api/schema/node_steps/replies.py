@@ -15,7 +15,7 @@ from typing import Any, cast
 
 from hasys.api.schema.node_steps.base import NodeStep, Reply
 from hasys.api.schema.node_steps.formats import FORMAT_ERRORS, JSON
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.v1 import objects_pb2 as pb
 
@@ -56,6 +56,11 @@ def _needs_upgrade() -> Refused:
             "the command has run, but its reply is larger than 4 KiB; upgrade hasys on every member and on the client",
         )
     )
+
+
+def is_about_reply(error: str) -> bool:
+    """Return whether an error concerns only the reply, so that the step itself may have had its full effect."""
+    return any(message.code.startswith("node_call.reply_") for message in iter_coded_messages(error))
 
 
 def shorter_lengths(length: int) -> Iterator[int]:

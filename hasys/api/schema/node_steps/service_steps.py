@@ -1,11 +1,12 @@
-"""The steps of ``hasys protect`` and ``hasys unprotect``, also for the web manager."""
+"""The steps of ``hasys protect`` and ``hasys unprotect``, also for the web manager, and of ``hasys adopt``."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 
 from hasys.api.schema.node_steps.base import LONGEST_TIMEOUT_SECONDS, step
-from hasys.api.schema.node_steps.formats import JSON_VALUE
+from hasys.api.schema.node_steps.formats import JSON_VALUE, ReplyFormat, plain_words
 from hasys.api.schema.node_steps.replies import shorter_lengths
 from hasys.model.coded_messages import msg
 from hasys.model.manager_protection import ManagerCheck, ManagerProtection
@@ -86,3 +87,19 @@ def manager_start() -> None:
 @step("node service manager-remove", JSON_VALUE)
 def manager_remove() -> None:
     """Undo :func:`manager_install` and :func:`manager_start`."""
+
+
+def _check_json(hint: object, text: str) -> str:
+    json.loads(text)
+    return text
+
+
+_SETUP_OPTIONS = plain_words(
+    lambda config, unit: [f"--config={config}", f"--unit={unit}"],
+    lambda *options: [option.partition("=")[2] for option in options],
+)
+
+
+@step("adopt * --describe-node", _SETUP_OPTIONS, ReplyFormat(str, _check_json), timeout=60)
+def describe_setup(product: str, config: str, unit: str) -> str:
+    """Return the node's setup of another product, as one line of JSON."""

@@ -8,6 +8,9 @@ from contextlib import AbstractAsyncContextManager
 
 import anyio
 
+from hasys.api.schema.node_steps.base import (
+    CheckFailed,
+)
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
@@ -90,8 +93,8 @@ class DirectoryReplicaManager(ReplicaManager):
             return None
         return worker.get_status_for_monitors()
 
-    async def verify_replicas(self, group: str) -> tuple[bool, str]:
-        """Compare the replicas of a group. See :meth:`WorkerSupervisor.verify_replicas`."""
+    async def verify_replicas(self, group: str) -> str:
+        """Compare the replicas of a group, and return the report. Raises ``CheckFailed`` with it if they differ."""
         worker = self._workers.get(group)
         if worker is None:
             raise Refused(
@@ -101,7 +104,10 @@ class DirectoryReplicaManager(ReplicaManager):
                     group=group,
                 )
             )
-        return await worker.verify_replicas()
+        is_identical, report = await worker.verify_replicas()
+        if not is_identical:
+            raise CheckFailed(report)
+        return report
 
     def has_replica(self, group: str) -> bool:
         """Return whether this node keeps a replica of the group's directories."""

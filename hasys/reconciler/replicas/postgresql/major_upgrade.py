@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 import anyio
@@ -26,7 +25,6 @@ from hasys.resources.postgresql.planned_restart import SERVING_STATES
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.upgrade import catalog_facts, checks, locations, new_instance, old_instance, rehearsal
 from hasys.resources.postgresql.upgrade.switch import VersionSwitch
-from hasys.util import dataclass_json
 
 if TYPE_CHECKING:
     from hasys.reconciler.replicas.postgresql.manager import ManagedReplica, PostgresContext
@@ -35,19 +33,16 @@ log = logging.getLogger(__name__)
 
 POLL_SECONDS = 0.05
 """The interval between checks whether the new version has started."""
-MAX_REPORT_BYTES = 4000
-"""The size of a report that fits into the result of an operation."""
 MISSING_STATS_VERSION = 18
 """The first version whose ``pg_upgrade`` carries over most planner statistics."""
 
 
-async def handle_upgrade_step(replica: ManagedReplica, arguments: Sequence[str]) -> str:
-    """Carry out the step that ``arguments`` describe, and return its report as JSON. Raises ``HasysError``."""
-    report = await replica.major_upgrade.run(StepRequest.parse(arguments))
-    while len(output := dataclass_json.encode(report)) > MAX_REPORT_BYTES:
-        log.warning("%s of %s: %s", replica.ref, replica.ref.group, report.notes[-1])
-        report = replace(report, notes=report.notes[:-1], omitted_notes=report.omitted_notes + 1)
-    return output.decode()
+async def handle_upgrade_step(replica: ManagedReplica, request: StepRequest) -> StepReport:
+    """Carry out a step. Raises ``HasysError``."""
+    report = await replica.major_upgrade.run(request)
+    for note in report.notes:  # An abridged reply refers to the log.
+        log.warning("%s of %s: %s", replica.ref, replica.ref.group, note)
+    return report
 
 
 @dataclass(slots=True)

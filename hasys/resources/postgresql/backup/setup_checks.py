@@ -7,6 +7,7 @@ from contextlib import closing
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
+from hasys.model.postgresql_backup_actions import StanzaFacts
 from hasys.resources.postgresql.backup.archive_repair import read_primary_wal
 from hasys.resources.postgresql.backup.archive_settings import can_replace_archive_command
 from hasys.resources.postgresql.backup.pgbackrest import PROGRAM, QUERY_TIMEOUT_SECONDS, PgBackRest, run_as_server_user
@@ -54,7 +55,7 @@ async def check_standby(cluster: PostgresCluster, spec: pb.PostgreSQLBackup) -> 
 
 async def prepare_primary(
     context: ReplicaContext, spec: pb.PostgreSQLBackup, *, replace_archiving: bool, take_over: bool = False
-) -> dict[str, bool | int]:
+) -> StanzaFacts:
     """Create the stanza, and return what the administrator must know. Raise ``HasysError`` if archiving cannot work."""
     await check_supported(context.cluster, context.cluster.version)
     with closing(Session(context.cluster)) as session:
@@ -68,7 +69,7 @@ async def prepare_primary(
                 "archive_command with --stanza, or add --replace-archive-command",
             )
         )
-    result: dict[str, bool | int] = {"needs_restart": not row["is_enabled"], "is_foreign": False, "backups": 0}
+    result: StanzaFacts = {"needs_restart": not row["is_enabled"], "is_foreign": False, "backups": 0}
     tool = PgBackRest(context.cluster, spec)
     try:
         stanza = await ensure_stanza(tool, row["system_id"], ())

@@ -10,6 +10,12 @@ import anyio
 import pytest
 
 from hasys import __version__
+from hasys.api.schema.node_steps import group_steps, volume_steps
+from hasys.api.schema.node_steps.base import (
+    CheckFailed,
+)
+from hasys.api.schema.node_steps.replies import read_reply
+from hasys.model.cluster_level import NODE_REPLIES
 from hasys.model.errors import Refused, Unavailable
 from hasys.reconciler.cluster.store_client import AgentReport
 from hasys.reconciler.host.delegated_operations import RECORD_GROUP, CommandExecutor
@@ -53,8 +59,14 @@ class ExecutorHarness:
             raise Refused("no store runs here")
         return english("agent.process_replaced", old_pid=1, new_pid=2)
 
-    async def compare(self, group: str) -> tuple[bool, str]:
-        return group == "same", f"looked at {group}"
+    async def get_handler(self, step: object) -> object:
+        assert step is group_steps.compare_directories
+        return self.compare
+
+    async def compare(self, group: str) -> str:
+        if group != "same":
+            raise CheckFailed(f"looked at {group}")
+        return f"looked at {group}"
 
     async def drill(self, groups: Sequence[str], limit: float, from_backup: bool) -> pb.DrillReport:
         raise AssertionError(f"unexpected drill of {groups}")
@@ -68,9 +80,10 @@ class ExecutorHarness:
             self.outputs,
             self.report,
             self,
-            self.compare,
+            self.get_handler,
             self.drill,
             get_fencings=lambda: self.fencings,
+            get_level=lambda: NODE_REPLIES,
         )
 
         async def watch_operations() -> AsyncIterator[pb.Operation]:
@@ -118,6 +131,14 @@ async def test_hasys_command_runs_agent_installation_regardless_of_path(harness:
     request.spec.timeout.FromSeconds(15)
     (result,) = await harness.run(request)
     assert result.output.startswith(f"hasys {__version__}"), result
+
+
+async def test_process_of_a_step_answers_apart_from_its_output(harness: ExecutorHarness) -> None:
+    request = run_operation(*volume_steps.known("no-such-volume").command)
+    request.spec.timeout.FromSeconds(15)
+    request.spec.wants_reply = True
+    (result,) = await harness.run(request)
+    assert (read_reply(volume_steps.known, result), result.output) == ({}, "")
 
 
 @proves("D5")

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from hasys.model.postgresql_settings import Setting, SettingSource, decode_page, encode_page
 from hasys.model.unsafe_postgresql_settings import find_warnings
 from hasys.resources.postgresql.configuration import merging
 from hasys.resources.postgresql.configuration.file_set import (
@@ -179,16 +178,3 @@ def test_unsafe_settings_cause_a_warning(values, code):
 def test_safe_settings_cause_no_warning():
     values = {"synchronous_commit": "remote_apply", "data_sync_retry": "off", "recovery_min_apply_delay": "0ms"}
     assert list(find_warnings(values, ())) == []
-
-
-def test_many_settings_travel_in_pages_that_fit_the_output_of_a_request():
-    settings = [Setting(f"name{number:03}", "값" * 200, SettingSource.FILE) for number in range(20)]
-    received: list[Setting] = []
-    for _ in settings:
-        text = encode_page(settings[len(received) :])
-        assert len(text.encode()) <= 4096
-        page, has_more = decode_page(text)
-        received += page
-        if not has_more:
-            break
-    assert received == settings

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from hasys.model.database_replica_record import MajorVersionChange
-from hasys.model.errors import Refused
 from hasys.model.major_upgrade_steps import Step, StepRequest
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -180,10 +179,3 @@ def test_failure_of_one_parallel_job_is_not_hidden_by_the_shutdown_of_the_others
     stopped = "pg_restore: error: FATAL:  terminating connection due to administrator command\n"
     details = "\n==========\npg_restore: error: ERROR:  function f() does not exist\n" + stopped * 3
     assert pg_upgrade.explain_failure("", details).endswith("function f() does not exist")
-
-
-def test_step_request_survives_its_transport_and_unknown_options_are_refused() -> None:
-    for request in (StepRequest(Step.FINISH), StepRequest(Step.SWITCH, 17, "/srv/pg data", True, True)):
-        assert StepRequest.parse(request.to_arguments()) == request
-        with pytest.raises(Refused, match=pattern("database_request.unknown_action")):
-            StepRequest.parse([*request.to_arguments(), "--from-a-later-version"])

@@ -1,0 +1,53 @@
+"""Carry out a step (:mod:`hasys.api.schema.node_steps`) in a process of its own."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from hasys.api.schema.node_steps.base import (
+    Handlers,
+    parse_command,
+)
+from hasys.api.schema.node_steps.replies import (
+    REPLY_FILE_VARIABLE,
+    Answer,
+    write_reply,
+)
+from hasys.model.coded_messages import msg
+from hasys.model.errors import HasysError, Refused
+
+
+def serve_step(command: Sequence[str], get_handlers: Callable[[], Handlers], echo: Callable[[str], None]) -> None:
+    """Answer in the file that the agent has named, or else through ``echo``. Raises ``HasysError``."""
+    if not (file := os.environ.pop(REPLY_FILE_VARIABLE, "")):  # The step's own programs must not inherit it.
+        echo(run_step(command, get_handlers(), as_answer=False))
+        return
+    try:
+        Path(file).write_text(run_step(command, get_handlers(), as_answer=True))
+    except HasysError as error:
+        Path(file).write_text(Answer("", str(error)).encode())
+        raise
+
+
+def run_step(command: Sequence[str], handlers: Handlers, *, as_answer: bool) -> str:
+    """Return the reply of the step whose command this is, as :func:`write_reply` does. Raises ``HasysError``."""
+    call, name = parse_command(command), " ".join(command[2:4])
+    if call is None or call.step not in handlers:
+        raise Refused(
+            msg(
+                "volume_step.version_mismatch",
+                "{step}: this node runs a different version of hasys; install the same version on all nodes",
+                step=name,
+            )
+        )
+    try:
+        return write_reply(call.step, handlers[call.step](*call.arguments.values()), as_answer=as_answer)
+    except OSError as error:
+        raise Refused(f"{error.filename or name}: {error.strerror or error}") from None
+
+
+def require_root() -> None:
+    if os.geteuid() != 0:
+        raise Refused(msg("volume_step.root_required", "this command requires root; run it as root or with sudo"))
