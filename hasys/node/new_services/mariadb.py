@@ -14,7 +14,7 @@ from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import replace_file
 from hasys.util.install_hints import install_command
 from hasys.workflows.new_services.mariadb import MARIADBD
-from hasys.workflows.volumes.remote_steps import VolumeInfo
+from hasys.workflows.volumes.lookup import VolumeInfo
 
 _MY_CNF = """\
 # Written by 'hasys new mariadb'; read by the server alone, on the node that has the group.

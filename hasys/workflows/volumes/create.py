@@ -31,7 +31,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.node_selection import eligible_nodes
-from hasys.workflows.volumes.remote_steps import list_volumes
+from hasys.workflows.volumes.lookup import list_volumes
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

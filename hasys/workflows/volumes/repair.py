@@ -13,7 +13,7 @@ from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
 from hasys.model.errors import Refused, TimedOut
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.volumes.remote_steps import VolumeInfo, format_time_left, query_states
+from hasys.workflows.volumes.lookup import VolumeInfo, format_time_left, query_states
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

@@ -16,7 +16,7 @@ from hasys.model.errors import NotFound, Refused
 from hasys.workflows.node_calls import call_step
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.node_selection import eligible_nodes
-from hasys.workflows.volumes.remote_steps import VolumeInfo, list_volumes, query_states
+from hasys.workflows.volumes.lookup import VolumeInfo, list_volumes, query_states
 from hasys.workflows.wait import wait_until_gone
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from hasys.node.new_services.mariadb import init_database
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.new_services import mariadb
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, parse_virtual_address
-from hasys.workflows.volumes.remote_steps import VolumeInfo
+from hasys.workflows.volumes.lookup import VolumeInfo
 from tests.proofs import proves
 
 HOST = "127.0.77.1"

@@ -191,7 +191,7 @@ def connect(name: str, group: str, tries: int, every: float) -> None:
     After a network outage DRBD reconnects by itself, at the interval set by 'hasys volume create --reconnect'.
     """
     from hasys.workflows.volumes import repair
-    from hasys.workflows.volumes.remote_steps import with_volume
+    from hasys.workflows.volumes.lookup import with_volume
 
     run_with_client(
         lambda cluster: with_volume(
@@ -225,7 +225,7 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
     enough space for the image, nothing is discarded at all.
     """
     from hasys.workflows.volumes import repair
-    from hasys.workflows.volumes.remote_steps import with_volume
+    from hasys.workflows.volumes.lookup import with_volume
 
     if not aside.startswith("/"):
         raise click.UsageError(
@@ -249,7 +249,7 @@ def verify(name: str, group: str, repair: bool) -> None:
     The exit status is 1 if blocks differ.
     """
     from hasys.workflows.volumes import repair as repair_module
-    from hasys.workflows.volumes.remote_steps import with_volume
+    from hasys.workflows.volumes.lookup import with_volume
 
     run_with_client(
         lambda cluster: with_volume(
@@ -271,7 +271,7 @@ def grow(name: str, group: str, size: int | None) -> None:
     If the volume is on partitions or whole disks, enlarge them on both nodes first and omit --size.
     """
     from hasys.workflows.volumes import resize_remove
-    from hasys.workflows.volumes.remote_steps import with_volume
+    from hasys.workflows.volumes.lookup import with_volume
 
     run_with_client(
         lambda cluster: with_volume(
