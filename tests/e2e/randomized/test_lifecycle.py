@@ -11,8 +11,8 @@ from hasys.lab.cluster import runs
 from tests.e2e.randomized.lifecycle import steps
 from tests.e2e.randomized.lifecycle.runner import run
 from tests.e2e.randomized.lifecycle.topologies import DR_NODE, DR_SITE, TOPOLOGIES
-from tests.e2e.randomized.lifecycle.workloads import WORKLOADS
 from tests.e2e.randomized.lifecycle.world import running_world
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 def test_offline_work_and_blackout_lose_no_data_of_any_workload() -> None:
     script = ("offline-edit", "offline-promotion", "blackout")
     records = Path("out/lifecycle-witness")
-    with running_world(TOPOLOGIES["witness"], list(WORKLOADS), print) as world:
+    with running_world(TOPOLOGIES["witness"], ["postgresql", "directory", "disk"], print) as world:
         assert run(world, seed=1, script=script, records=records) == len(script) + 1
 
 
@@ -54,3 +54,26 @@ def test_directory_restarts_after_planned_shutdown_of_primary_site() -> None:
         steps.restore(world, Random(1))
         steps.observe(world)
         assert world.active("directory") == "n1"
+
+
+@pytest.mark.deep
+def test_promotable_resource_survives_a_disaster_and_the_move_back() -> None:
+    script = ("switchover", "disaster", "power-loss")
+    with running_world(TOPOLOGIES["dr-site"], ["promotable"], print) as world:
+        assert run(world, seed=1, script=script, records=Path("out/lifecycle-promotable")) == len(script) + 1
+
+
+@pytest.mark.deep
+def test_site_move_does_not_promote_an_instance_that_lags() -> None:
+    with running_world(TOPOLOGIES["dr-site"], ["promotable"], print) as world:
+        steps.restore(world, Random(1))
+        remote, move = world.cluster.machine(DR_NODE), ("site", "move", DR_SITE, "--yes")
+        # The link stays down with a wrong password, which the resource agent's monitor action does not notice.
+        remote.run("redis-cli", feed="config set masterauth wrong\nclient kill type master\n")
+        steps.observe(world)
+        assert has_message(world.command("n1", *move).err, "promotable.lagging", node="n1")
+        remote.run("redis-cli", "config", "set", "masterauth", "")
+        steps.restore(world, Random(1))
+        assert world.command("n1", *move).status == 0
+        steps.observe(world)
+        assert world.active("promotable") == DR_NODE

@@ -73,17 +73,21 @@ def check_data(world: World, serving: Mapping[str, list[str]]) -> None:
 def check_nothing_discarded(world: World) -> None:
     """Check that no write is lost.
 
-    With every node back, announced losses are in quarantine, as no disk was destroyed.
+    With every node back, announced losses are in quarantine, as no disk was destroyed. The exception is a workload
+    that is not lossless.
     """
+    lossy = {workload.name for workload in world.workloads if not workload.is_lossless}
+    world.losses[:] = [loss for loss in world.losses if loss.group in lossy]
     for workload in world.workloads:
 
         def missing(workload: Workload = workload) -> str:
             sites = workload.serving_sites(time.time() - OBSERVATION_SECONDS)
-            problem = _describe_missing(world, workload, sites, (), workload.offline_writes) if sites else None
+            problem = (
+                _describe_missing(world, workload, sites, world.losses, workload.offline_writes) if sites else None
+            )
             return f"{workload.name} does not answer" if problem is None else problem
 
         eventually(missing, "the data was not complete", timeout=30)
-    world.losses.clear()
 
 
 def check_one_holder(world: World, since: float) -> None:

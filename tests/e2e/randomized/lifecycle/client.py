@@ -2,7 +2,8 @@
 
 ``client.py write LOG FIRST URL`` writes consecutive numbers until it is killed, and appends a line to LOG for each
 acknowledged one: the number and the wall-clock times of the request and of the answer. ``client.py read URL`` prints
-the numbers that the service has. A URL is ``files://ADDRESS:PORT`` or ``postgresql://USER:PASSWORD@ADDRESS``.
+the numbers that the service has. A URL is ``files://ADDRESS:PORT``, ``redis://ADDRESS:PORT`` or
+``postgresql://USER:PASSWORD@ADDRESS``.
 """
 
 from __future__ import annotations
@@ -57,8 +58,20 @@ async def connect(url: str) -> AsyncIterator[Session]:
     async def read() -> list[int]:
         return [*map(int, (await request(b"read\n")).split())]
 
+    async def add_member(number: int) -> None:
+        if not (reply := await request(b"SADD numbers %d\r\n" % number)).startswith(b":"):
+            raise ConnectionError(reply)
+
+    async def read_members() -> list[int]:
+        count = int((await request(b"SMEMBERS numbers\r\n"))[1:])
+        lines = [await reader.readline() for _ in range(2 * count)]  # Each member follows its length.
+        return [*map(int, lines[1::2])]
+
     try:
-        yield Session(lambda number: request(b"%d\n" % number), read)
+        if parts.scheme == "redis":
+            yield Session(add_member, read_members)
+        else:
+            yield Session(lambda number: request(b"%d\n" % number), read)
     finally:
         writer.transport.abort()
 

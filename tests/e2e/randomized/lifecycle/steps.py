@@ -32,6 +32,8 @@ BOOT_SECONDS = 2.0
 A lab machine would need none, but hasys uses timestamps to distinguish the changes of other programs from its own last
 ones.
 """
+FAULT_SECONDS = 5.0
+"""The time before and after a fault in which asynchronous replication may lose writes."""
 _OFFLINE_NUMBERS = 9 * 10**9
 _STARTS = re.compile(
     pattern("takeover_forecast.starts_here") + "|" + pattern("takeover_forecast.starts_on", node=re.compile(r"\S+"))
@@ -41,7 +43,7 @@ _KNOWN_LOSS = pattern(
 )
 _UNKNOWN_LOSS = pattern("takeover_forecast.unknown_loss", starts=_STARTS)
 _ANNOUNCED = re.compile(rf"(\w+) (?:{_KNOWN_LOSS}|{_UNKNOWN_LOSS})")
-_PROGRAMS = ("store", "agent", "guard", "hasys.directories", "postgres", fileserver.__file__)
+_PROGRAMS = ("store", "agent", "guard", "hasys.directories", "postgres", "redis-server", fileserver.__file__)
 _HEALTHY_REPLICAS = {"Primary", "Writing", "InStep", "Following"}
 
 
@@ -110,6 +112,7 @@ def power_on(world: World, rng: Random) -> None:
 def kill_process(world: World, rng: Random) -> None:
     node, role = _terminal(world, rng), rng.choice(_PROGRAMS)
     world.log(f"    kill {role} on {node}")
+    _note_fault(world)
     with suppress(LabError):  # Not every node runs every program.
         world.cluster.machine(node).kill(role)
 
@@ -313,7 +316,7 @@ def mistaken_recovery(world: World, rng: Random) -> None:
 
 def split_and_yield(world: World, rng: Random, yielding: str) -> None:
     """Let the DR site take over while the first one still has a majority, then end the site ``yielding``."""
-    began = time.monotonic()
+    began, split_at = time.monotonic(), time.time()
     world.split_brains.append((began, float("inf")))
     _isolate(world, DR_NODE)
     _recover_at_dr_site(world)
@@ -327,6 +330,7 @@ def split_and_yield(world: World, rng: Random, yielding: str) -> None:
     if yielding == DR_SITE:  # The manager cannot learn what only that site served: its log is abandoned.
         world.unreportable.update(w.name for w in replicated if "home" not in w.serving_sites(since))
     world.command("n1", "site", "yield", yielding, "--yes", timeout=400)
+    world.excuse_asynchronous_writes(split_at, time.time())
     restore(world, rng)
     world.split_brains[-1] = began, time.monotonic()
 
@@ -396,7 +400,8 @@ def _repair(world: World) -> str:
         replicas = workload.replicas(status)
         if workload.is_replicated and (len(replicas) < len(workload.nodes) or {*replicas.values()} - _HEALTHY_REPLICAS):
             return f"the replicas of {workload.name} are {replicas}"
-        if workload.is_replicated and group["active"] != DR_NODE and "InStep" not in replicas.values():
+        needs_sync = workload.is_replicated and workload.is_lossless and group["active"] != DR_NODE
+        if needs_sync and "InStep" not in replicas.values():
             return f"no replica of {workload.name} is in sync: {replicas}"
     return ""
 
@@ -422,9 +427,14 @@ def _offline_number(workload: Workload) -> int:
     return _OFFLINE_NUMBERS + len(workload.offline_writes)
 
 
+def _note_fault(world: World) -> None:
+    world.excuse_asynchronous_writes(time.time() - FAULT_SECONDS, time.time() + FAULT_SECONDS)
+
+
 def _power_off(world: World, names: list[str]) -> None:
     world.log(f"    power off {', '.join(names)}")
     world.disconnect(names)
+    _note_fault(world)
     for name in names:
         world.lab.power_off(name)
 
@@ -444,6 +454,7 @@ def _shut_down(world: World, node: str) -> None:
 def _isolate(world: World, member: str) -> None:
     world.log(f"    isolate {member}")
     world.isolated.add(member)
+    _note_fault(world)
     world.lab.partition([member], [name for name in world.cluster.members if name != member])
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
@@ -20,6 +21,8 @@ from tests.e2e.randomized.lifecycle import client, fileserver
 from tests.e2e.randomized.lifecycle.topologies import DR_NODE, Topology
 from tests.support.lab import disks
 from tests.support.lab.instrumented import Cluster
+from tests.support.promotable.products import Redis
+from tests.support.promotable.service import PromotableService
 
 INITIAL = range(1, 301)
 """The numbers that each service holds before hasys manages it."""
@@ -42,6 +45,8 @@ class Workload(ABC):
     host: int
     """The last part of its virtual IP. At a DR site it is ten higher."""
     is_replicated = True
+    is_lossless = True
+    """If False, a fault may lose the writes around it, and no quarantine keeps what a command gives up."""
     is_tracked = True
     """Whether the lab can observe which nodes use the program and the disk of this workload."""
     stall_seconds = 0.0
@@ -119,6 +124,12 @@ class Workload(ABC):
             return {*map(int, self.cluster.lab.client.run(sys.executable, "-P", client.__file__, "read", url).split())}
         except LabError:
             return None
+
+    def _reported_states(self, kind: str) -> dict[str, str]:
+        with suppress(LabError, LookupError):
+            resource = json.loads(self.cluster.hasys("get", f"{kind}/service", "-g", self.name, "-o", "json"))
+            return {node: replica["state"] for node, replica in resource["status"]["copies"].items()}
+        return {}
 
     def _object(self, kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, Any]:
         return {"apiVersion": "hasys/v1", "kind": kind, "metadata": {"name": name, "group": self.name}, "spec": spec}
@@ -246,10 +257,7 @@ class PostgreSQL(Workload):
     is_tracked = False  # Its server runs on every node.
 
     def replicas(self, status: Status) -> dict[str, str]:
-        with suppress(LabError, LookupError):
-            resource = json.loads(self.cluster.hasys("get", "postgresql/service", "-g", self.name, "-o", "json"))
-            return {node: replica["state"] for node, replica in resource["status"]["copies"].items()}
-        return {}
+        return self._reported_states("postgresql")
 
     def prepare(self) -> None:
         for name in self.nodes:
@@ -304,11 +312,38 @@ class PostgreSQL(Workload):
         return machine.run("runuser", "-u", "postgres", "--", "env", "-C", "/", *argv, timeout=120)
 
 
-WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (PostgreSQL, Directory, SharedDisk)}
+class Promotable(Workload):
+    """Redis under its promotable OCF agent, which replicates asynchronously."""
+
+    name, host = "promotable", 105
+    is_tracked = is_lossless = False
+
+    def prepare(self) -> None:
+        PromotableService(self.cluster, Redis(syncs_each_write=True)).install()
+        words = ("SADD", "numbers", *map(str, INITIAL))
+        log = Path(self.cluster.machine("n1").devices["/var/lib/redis"], "appendonly.aof")
+        log.write_text(f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words))
+        shutil.chown(log, Redis.user, Redis.user)
+
+    def resources(self, first_replica: str) -> list[dict[str, Any]]:
+        spec = {"agent": "ocf:heartbeat:redis", "promotable": True, "checkInterval": "5s"}
+        return [self._object("OcfResource", "service", spec)]
+
+    def url(self, address: str) -> str:
+        return f"redis://{address}:6379"
+
+    def replicas(self, status: Status) -> dict[str, str]:
+        return self._reported_states("ocf")
+
+    def read_export(self, machine: Machine, export: Path) -> set[int]:
+        raise AssertionError(f"hasys cannot quarantine the data of a promotable resource, but has exported {export}")
+
+
+WORKLOADS: dict[str, type[Workload]] = {kind.name: kind for kind in (PostgreSQL, Directory, SharedDisk, Promotable)}
 VARIANTS: dict[str, type[Workload]] = {"write-back": WriteBackDirectory}
 """The workloads that run only on request, because each has the name and the address of one of the others."""
 
 
 def is_supported(workload: str, topology: Topology) -> bool:
-    """Return False for the one combination that ``hasys apply`` refuses: PostgreSQL needs a third vote."""
-    return workload != PostgreSQL.name or topology.witness is not None
+    """Return False for the combinations that ``hasys apply`` refuses, because they need a third vote."""
+    return workload not in (PostgreSQL.name, Promotable.name) or topology.witness is not None

@@ -66,6 +66,10 @@ class World:
         """Take the links of these machines down at one instant, because the power-off of each can take seconds."""
         self.lab.switch.carrier([port for name in names for port in self.cluster.machine(name).ports], up=False)
 
+    def excuse_asynchronous_writes(self, after: float, until: float) -> None:
+        """Allow the workloads that are not lossless to lose the writes between two wall-clock times."""
+        self.losses += [AnnouncedLoss(w.name, after, until) for w in self.workloads if not w.is_lossless]
+
     def powered(self, names: Sequence[str] | None = None) -> list[str]:
         """Return those of ``names``, by default of all members, that are switched on."""
         return [name for name in (self.cluster.members if names is None else names) if self.cluster.machine(name).on]
