@@ -178,7 +178,7 @@ class PromotableInstanceManager(ReplicaManager):
             "" if assignment.revoked else assignment.previous_node,
             group.status.loss_accepted_epoch,
             is_in_maintenance=is_in_maintenance(cache, name, self._node),
-            is_requested=bool(assignment.operation),
+            is_requested=bool(assignment.operation) and assignment.node != self._node,
             may_move_here=may_move_to(self._node, group, cache.nodes, cache.groups),
         )
 

@@ -22,6 +22,7 @@ from hasys.resources.ocf_promotable.shared_state import (
     mark_commits_lost,
     mark_outdated,
 )
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 RETRY_SECONDS = 1.0
@@ -223,17 +224,15 @@ class Follower:
                 await self._service.notify(demotion)
 
     async def _wait_for_last_writes(self, demotion: pb.PromotionNotification) -> bool:
-        """Return False if the demoted primary has published a position that does not arrive in time."""
+        """Return False if the demoted primary's last position does not arrive in time, and it can resume instead."""
         if not (position := positions.find_published(self._state.value, demotion.term)):
             return True
         may_be_next = self._services.get_group(self._service.resource).holder in ("", self._node, demotion.node)
-        with anyio.move_on_after(LAST_WRITES_SECONDS if may_be_next else RETRY_SECONDS):  # A query can hang too.
-            while True:
-                with suppress(HasysError, OSError):
-                    if await positions.has_received(self._service, position):
-                        return True
-                await anyio.sleep(POLL_SECONDS)
-        return False
+        async for _ in Attempts(LAST_WRITES_SECONDS if may_be_next else RETRY_SECONDS):
+            with suppress(HasysError, OSError):
+                if await positions.has_received(self._service, position):
+                    return True
+        return demotion.node in self._services.get_group(self._service.resource).lost_nodes
 
     async def give_up_backlog(self) -> None:
         """Keep an unapplied relay log from blocking a promotion that an operator has forced."""

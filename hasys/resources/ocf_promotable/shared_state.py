@@ -45,7 +45,7 @@ class GroupState:
     may_move_here: bool = True
     """Whether the group would move to this node without an operator, if it failed on its holder."""
     is_requested: bool = False
-    """Whether an operator's command made the assignment, so that the group could have stayed where it was."""
+    """Whether an operator's command has stopped the group, or has assigned it to another node."""
 
 
 class SharedState:

@@ -8,24 +8,18 @@ from unittest.mock import AsyncMock, Mock
 
 import anyio
 import pytest
-import trio.testing
 
 from hasys.ocf.exit_codes import ExitCode
 from hasys.resources.ocf_promotable import positions
 from hasys.resources.ocf_promotable.follower import Follower
 from hasys.resources.ocf_promotable.mysql import ReplicaStatus
 from hasys.resources.ocf_promotable.shared_state import GroupState, SharedState
-from hasys.util import async_commands
+from hasys.util import async_commands, waiting
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
-
-
-@pytest.fixture
-def anyio_backend() -> tuple[str, dict[str, object]]:
-    return "trio", {"clock": trio.testing.MockClock(autojump_threshold=0)}
 
 
 def redis_service() -> AsyncMock:
@@ -36,34 +30,35 @@ def redis_service() -> AsyncMock:
 
 
 @pytest.mark.parametrize(
-    ("lag", "holder", "published_term", "is_eligible"),
+    ("lag", "group", "published_term", "is_eligible"),
     [
-        pytest.param(0, "n2", 2, True, id="no lag"),
-        pytest.param(5, "n2", 2, True, id="the destination catches up"),
-        pytest.param(5, "", 2, True, id="any node may be the destination of a stopped group"),
-        pytest.param(5, "n3", 2, False, id="another node does not delay the move"),
-        pytest.param(math.inf, "n2", 2, False, id="broken link"),
-        pytest.param(math.inf, "n2", 1, True, id="a failed or older primary has published nothing"),
+        pytest.param(0, GroupState(holder="n2"), 2, True, id="no lag"),
+        pytest.param(5, GroupState(holder="n2"), 2, True, id="the destination catches up"),
+        pytest.param(5, GroupState(holder=""), 2, True, id="any node may be the destination of a stopped group"),
+        pytest.param(5, GroupState(holder="n3"), 2, False, id="another node does not delay the move"),
+        pytest.param(math.inf, GroupState(holder="n2"), 2, False, id="broken link"),
+        pytest.param(math.inf, GroupState(lost_nodes=frozenset({"n1"})), 2, True, id="the move becomes a failover"),
+        pytest.param(math.inf, GroupState(holder="n2"), 1, True, id="a failed or older primary has published nothing"),
     ],
 )
 async def test_standby_waits_for_the_last_position(
-    lag: float, holder: str, published_term: int, is_eligible: bool, monkeypatch: pytest.MonkeyPatch
+    lag: float, group: GroupState, published_term: int, is_eligible: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    service, arrives_at = redis_service(), anyio.current_time() + lag
+    service, arrives_at = redis_service(), waiting.clock.loop_time() + lag
     promotion = service.resource.status.promotion
     promotion.term, promotion.primary = published_term, "n1"
     positions.publish("a:100")(promotion)
     promotion.term, promotion.instances["n2"].data = 2, pb.PromotableInstance.Current
 
     async def query(parameters: object) -> str:
-        return "a:100" if anyio.current_time() >= arrives_at else "a:99"
+        return "a:100" if waiting.clock.loop_time() >= arrives_at else "a:99"
 
     async def send(request: api_pb2.ChangePromotionRequest) -> api_pb2.ChangePromotionResponse:
         return api_pb2.ChangePromotionResponse(changed=True, promotion=request.promotion, resource_version=1)
 
     monkeypatch.setattr(positions, "_query_redis", query)
     state = SharedState("n2", service.resource, send)
-    follower = Follower(Mock(node="n2", get_group=lambda _: GroupState(holder=holder)), service, state, lambda: False)
+    follower = Follower(Mock(node="n2", get_group=lambda _: group), service, state, lambda: False)
     await follower.finish(pb.PromotionNotification(type="post", operation="demote", node="n1", term=2))
     assert ("n2" in state.record.successors, service.notify.called) == (is_eligible, is_eligible)
     assert has_message(follower.fault, "promotable.lagging", node="n1") is not is_eligible
