@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
+from pathlib import Path
 
 import click
 
@@ -10,6 +12,8 @@ from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
 from hasys.cli.output_translation import echo
 from hasys.model.coded_messages import msg
+from hasys.model.task_states import JOIN_FILE_VARIABLE
+from hasys.util.files import replace_file
 
 JOIN_PORT_OPTION = click.option(
     "--door-port", type=click.IntRange(1, 65535), metavar="PORT",
@@ -31,3 +35,5 @@ def print_tokens(tokens: Iterable[tuple[str, JoinToken]]) -> None:
                 token=token,
             )
         )
+        if file := os.environ.get(JOIN_FILE_VARIABLE):
+            replace_file(Path(file), f"hasys join {token}".encode(), durable=False)

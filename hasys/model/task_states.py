@@ -14,6 +14,9 @@ INTERRUPTED = "Interrupted"
 
 UNFINISHED = (WAITING, RUNNING)
 
+JOIN_FILE_VARIABLE = "HASYS_TASK_JOIN_FILE"
+"""Names the file in which the command of a task records a ``hasys join`` command that it has issued."""
+
 
 def describe_not_waiting(task_id: str, state: str) -> str:
     """Return why a task in this state cannot be approved."""

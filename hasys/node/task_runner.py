@@ -17,7 +17,7 @@ from pathlib import Path
 from hasys.api.client.impersonation import REQUESTER_VARIABLE
 from hasys.api.server.task_directory import START_SECONDS, TaskDirectory
 from hasys.config import CONFIG_VARIABLE
-from hasys.model.task_states import CANCELLED, FAILED, RUNNING, SUCCEEDED
+from hasys.model.task_states import CANCELLED, FAILED, JOIN_FILE_VARIABLE, RUNNING, SUCCEEDED
 from hasys.util import systemd
 from hasys.util.files import create_and_sync_file, memory_file
 from hasys.v1 import api_pb2 as api
@@ -81,6 +81,7 @@ def _environment(task: api.Task, client_settings: str, config_file: str) -> dict
 
 
 def _run_command(directory: TaskDirectory, task: api.Task, environment: dict[str, str]) -> int:
+    environment = environment | {JOIN_FILE_VARIABLE: str(directory.join_file)}
     for name, content in task.spec.files.items():
         create_and_sync_file(directory.work_dir / name, content)
     with (

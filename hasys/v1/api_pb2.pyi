@@ -252,6 +252,7 @@ class Task(_message.Message):
     OUTPUT_FIELD_NUMBER: _builtins.int
     ERRORS_FIELD_NUMBER: _builtins.int
     FILES_FIELD_NUMBER: _builtins.int
+    JOIN_COMMAND_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Also the code for `hasys approve`."""
     node: _builtins.str
@@ -269,6 +270,8 @@ class Task(_message.Message):
     """The end of the standard output, at most 1 MiB."""
     errors: _builtins.str
     """The end of the standard error, at most 64 KiB."""
+    join_command: _builtins.str
+    """The last `hasys join` command that the task has printed, or empty. Nodes up to 0.3.1 do not set the field."""
     @_builtins.property
     def spec(self) -> Global___TaskSpec: ...
     @_builtins.property
@@ -298,12 +301,15 @@ class Task(_message.Message):
         output: _builtins.str = ...,
         errors: _builtins.str = ...,
         files: _abc.Iterable[Global___TaskFile] | None = ...,
+        join_command: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["created", b"created", "finished", b"finished", "spec", b"spec", "started", b"started"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_join_command", b"_join_command", "created", b"created", "finished", b"finished", "join_command", b"join_command", "spec", b"spec", "started", b"started"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["actor", b"actor", "approver", b"approver", "await_approval", b"await_approval", "created", b"created", "errors", b"errors", "exit_status", b"exit_status", "files", b"files", "finished", b"finished", "id", b"id", "node", b"node", "output", b"output", "spec", b"spec", "started", b"started", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_join_command", b"_join_command", "actor", b"actor", "approver", b"approver", "await_approval", b"await_approval", "created", b"created", "errors", b"errors", "exit_status", b"exit_status", "files", b"files", "finished", b"finished", "id", b"id", "join_command", b"join_command", "node", b"node", "output", b"output", "spec", b"spec", "started", b"started", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__join_command: _TypeAlias = _typing.Literal["join_command"]  # noqa: Y015
+    _WhichOneofArgType__join_command: _TypeAlias = _typing.Literal["_join_command", b"_join_command"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__join_command) -> _WhichOneofReturnType__join_command | None: ...
 
 Global___Task: _TypeAlias = Task  # noqa: Y015
 

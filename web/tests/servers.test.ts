@@ -1,14 +1,12 @@
 import { create } from '@bufbuild/protobuf'
 import { expect, test } from 'vitest'
 import { GroupViewSchema, TaskSchema } from '../src/generated/hasys/v1/api_pb'
-import { findJoinCommand, isInSync, parseJoinTask, suggestPatchCommand } from '../src/state/servers'
+import { hasOnlyOutput, isInSync, parseJoinTask, suggestPatchCommand } from '../src/state/servers'
 
-test('the join command is found in both languages, and not in advice about it', () => {
-  expect(findJoinCommand('Run:\n  on n3:  hasys join 192.0.2.11-AB\nwaiting ...\n')).toBe(
-    'hasys join 192.0.2.11-AB',
-  )
-  expect(findJoinCommand('  n3:  hasys join 192.0.2.11-AB\n')).toBe('hasys join 192.0.2.11-AB')
-  expect(findJoinCommand("run 'hasys join TOKEN' there")).toBe('')
+test('the output stands in for the join command only on an older node', () => {
+  expect(hasOnlyOutput(create(TaskSchema, { output: 'added n3' }))).toBe(true)
+  expect(hasOnlyOutput(create(TaskSchema, { output: 'added n3', joinCommand: '' }))).toBe(false)
+  expect(hasOnlyOutput(create(TaskSchema))).toBe(false)
 })
 
 test('a task names the machine that it waits for', () => {

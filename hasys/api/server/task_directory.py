@@ -38,6 +38,7 @@ class TaskDirectory:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.output_file, self.errors_file = path / "output", path / "errors"
+        self.join_file = path / "join"
         self.work_dir = path / "work"
         """The working directory of the command."""
         self.cancel_marker = path / "cancel"
@@ -73,6 +74,7 @@ class TaskDirectory:
         """Add the command's output and, if it has ended, the list of its files."""
         task.output = _read_end(self.output_file, MAX_OUTPUT_BYTES)
         task.errors = _read_end(self.errors_file, MAX_ERROR_BYTES)
+        task.join_command = _read_end(self.join_file, MAX_ERROR_BYTES)
         if task.state not in UNFINISHED:
             task.files.extend(api.TaskFile(name=file.name, size=file.stat().st_size) for file in self._result_files())
 

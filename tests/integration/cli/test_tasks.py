@@ -34,7 +34,8 @@ class Manager:
     """The certificate of an enrolled manager, through which the tests call the Tasks service."""
 
     def __init__(self, cluster: RealCluster, directory: Path, ceiling: str) -> None:
-        invite = ("manager", "invite", "office", "--ceiling", ceiling, "--yes", "--door-port", free_port())
+        self.join_port = str(free_port())
+        invite = ("manager", "invite", "office", "--ceiling", ceiling, "--yes", "--door-port", self.join_port)
         self._context = load_context(asyncio.run(join_manager(cluster.run_ok(*invite).splitlines()[-1], directory)))
         self._cluster = cluster
 
@@ -125,6 +126,14 @@ def test_administrator_task_starts_at_once_and_outlives_the_store(cluster: RealC
     read.name = "../task"
     with pytest.raises(NotFound):
         manager.call("kim", "ReadFile", read, api.ReadTaskFileResponse)
+
+    assert backup.HasField("join_command")
+    assert not backup.join_command
+    invite = ("invite", "w", "--door-port", manager.join_port)
+    invited = manager.wait("kim", manager.submit("kim", *invite, elevated=True, language="ko"))
+    assert invited.join_command.startswith("hasys join "), invited.errors
+    assert f"  {invited.join_command}\n" in invited.output
+    assert "hasys join" not in str(manager.call("kim", "List", api.ListTasksRequest(), api.ListTasksResponse))
 
     cancelled, killed = (manager.submit("kim", "status", "--watch", elevated=True) for _ in range(2))
     cluster.wait_until(lambda: all(manager.get("kim", task).output for task in (cancelled, killed)), "their output")

@@ -16,11 +16,8 @@ export function getGroupViews(cluster: Cluster): GroupView[] {
     .sort((a, b) => a.name.localeCompare(b.name))
 }
 
-/** Return the command for the new machine from the output of a task, or an empty string. */
-export function findJoinCommand(output: string): string {
-  // The output is in the user's language, but the command is always alone at the end of its line.
-  return [...output.matchAll(/ {2}(hasys join \S+)$/gm)].at(-1)?.[1] ?? ''
-}
+/** Return whether the user must look for the join command in the output, because an older node runs the task. */
+export const hasOnlyOutput = (task: Task) => task.joinCommand === undefined && task.output !== ''
 
 export interface JoinRequest {
   /** The name of the new machine. */

@@ -92,8 +92,8 @@ function EntryRow({ cluster, node, entry, onDeleted }: NodeProps & { entry: Entr
   const { id } = entry
   const [path, setPath] = useState(`/var/tmp/${id}`)
   const hasData = entry.state !== 'Missing'
-  const run = (key: string, ...command: string[]) =>
-    tasks.run({ node, title: t(key, { id }), arguments: ['quarantine', ...command] }).catch(reportFailure)
+  const runTask = (key: string, command: string[]) =>
+    tasks.run({ node, title: t(key, { id }), arguments: command }).catch(reportFailure)
   return (
     <li aria-label={id} className={classes.entry}>
       <div>
@@ -108,7 +108,11 @@ function EntryRow({ cluster, node, entry, onDeleted }: NodeProps & { entry: Entr
       </div>
       <div className="row wrap">
         {hasData && (
-          <Button variant="default" size="xs" onClick={() => run('quarantine.inspectTitle', 'inspect', id)}>
+          <Button
+            variant="default"
+            size="xs"
+            onClick={() => runTask('quarantine.inspectTitle', ['quarantine', 'inspect', id])}
+          >
             {t('quarantine.inspect')}
           </Button>
         )}
@@ -116,7 +120,9 @@ function EntryRow({ cluster, node, entry, onDeleted }: NodeProps & { entry: Entr
           <Button
             variant="default"
             size="xs"
-            onClick={() => run('quarantine.exportTitle', 'export', id, `${id}.tar.gz`, '--archive')}
+            onClick={() =>
+              runTask('quarantine.exportTitle', ['quarantine', 'export', id, `${id}.tar.gz`, '--archive'])
+            }
           >
             {t('quarantine.download')}
           </Button>

@@ -76,13 +76,7 @@ function RebuildButton({ cluster, view, resource, only }: ResourceProps & { only
   )
 }
 
-const volumeCommand = (action: string, { view, resource }: ResourceProps) => [
-  'volume',
-  action,
-  resource.name,
-  '--group',
-  view.name,
-]
+const selectVolume = ({ view, resource }: ResourceProps) => [resource.name, '--group', view.name]
 
 function ReconnectButton(props: ResourceProps) {
   const { t } = useI18n()
@@ -92,7 +86,7 @@ function ReconnectButton(props: ResourceProps) {
       label={t('repair.reconnect')}
       title={t('repair.reconnectTitle', { name: props.resource.name })}
       node={chooseCommandNode(props.cluster, props.view.active)}
-      command={volumeCommand('connect', props)}
+      command={['volume', 'connect', ...selectVolume(props)]}
     >
       <p>{t('repair.reconnectDescription')}</p>
     </TaskButton>
@@ -113,7 +107,7 @@ function SplitBrainButton(props: ResourceProps) {
       title={t('repair.splitBrainTitle', { name: resource.name })}
       node={chooseCommandNode(cluster, view.active)}
       command={[
-        ...volumeCommand('resolve', props),
+        ...['volume', 'resolve', ...selectVolume(props)],
         '--victim',
         victim,
         ...(directory ? ['--aside', directory] : []),
@@ -157,7 +151,7 @@ export function VerifyVolumeButton(props: ResourceProps) {
       label={t('repair.verify')}
       title={t('repair.verifyTitle', { name: resource.name })}
       node={chooseCommandNode(cluster, view.active)}
-      command={[...volumeCommand('verify', props), ...(repairs ? ['--repair'] : [])]}
+      command={['volume', 'verify', ...selectVolume(props), ...(repairs ? ['--repair'] : [])]}
       confirmationText={repairs ? resource.name : undefined}
     >
       <p>{t('repair.verifyVolume')}</p>

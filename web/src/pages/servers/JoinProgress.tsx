@@ -7,7 +7,7 @@ import { Health } from '../../components/Health'
 import { Panel } from '../../components/Panel'
 import { type GroupView, Maintenance, type Task, Tasks } from '../../generated/hasys/v1/api_pb'
 import { useI18n } from '../../i18n/format'
-import { findJoinCommand, getGroupViews, isInSync, isNodeRunning, parseJoinTask } from '../../state/servers'
+import { getGroupViews, hasOnlyOutput, isInSync, isNodeRunning, parseJoinTask } from '../../state/servers'
 import type { Cluster } from '../../state/snapshot'
 import { followTask, isFinished } from '../../state/tasks'
 import { nodePath, useUrlParam } from '../../state/url'
@@ -35,7 +35,7 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
   const isComplete = steps.every((step) => step.isDone)
   const hasFailed = task !== undefined && isFinished(task) && task.state !== 'Succeeded'
   const isActive = task?.state === 'Running' || task?.state === 'Succeeded'
-  const command = task && !hasJoined ? findJoinCommand(task.output) : ''
+  const command = hasJoined ? '' : task?.joinCommand
   const current = steps.find((step) => !step.isDone)
   const start = useStartJoin(cluster.id)
   const repeat = useMutation({
@@ -113,7 +113,7 @@ function JoinProgress({ cluster, name }: { cluster: Cluster; name: string }) {
         )}
       </div>
       {task?.output && (
-        <details>
+        <details open={!hasJoined && hasOnlyOutput(task)}>
           <summary className="quiet small">{t('servers.output', { node: task.node })}</summary>
           <Output text={task.output} />
         </details>

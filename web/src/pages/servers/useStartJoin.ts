@@ -2,7 +2,7 @@ import { useMutation } from '@tanstack/react-query'
 import { useLocation } from 'wouter'
 import { rpc } from '../../api/client'
 import { type Task, Tasks } from '../../generated/hasys/v1/api_pb'
-import { findJoinCommand, parseJoinTask } from '../../state/servers'
+import { hasOnlyOutput, parseJoinTask } from '../../state/servers'
 import { submitTask, type TaskSpec } from '../../state/tasks'
 import { POLL_MS } from './hooks'
 import { joinPath } from './paths'
@@ -18,14 +18,14 @@ export function useStartJoin(cluster: string) {
       let task = await submitTask(cluster, spec)
       for (
         let poll = 0;
-        poll < MAX_POLLS && task.state === 'Running' && !findJoinCommand(task.output);
+        poll < MAX_POLLS && task.state === 'Running' && !task.joinCommand && !hasOnlyOutput(task);
         poll++
       ) {
         await new Promise((resolve) => setTimeout(resolve, POLL_MS / 2))
         const known = task // A replacement can restart the node's processes, so a poll may fail.
         task = await rpc(Tasks.method.get, { node: task.node, id: task.id }, cluster).catch(() => known)
       }
-      if (task.state === 'Failed' && !findJoinCommand(task.output)) throw new Error(task.errors)
+      if (task.state === 'Failed' && !task.joinCommand) throw new Error(task.errors)
       return task
     },
     onSuccess: (task) => navigate(joinPath(cluster, parseJoinTask(task)?.name ?? '', task)),
