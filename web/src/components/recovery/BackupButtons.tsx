@@ -60,7 +60,12 @@ function RestoreButton(props: ResourceProps) {
     name: point && `--name=${point}`,
     latest: '--latest',
   }
-  const command = ['postgresql', 'restore', toDatabaseName(props), options[target] ?? '']
+  const command = [
+    'postgresql',
+    'restore',
+    toDatabaseName(props),
+    ...(options[target] ? [options[target]] : []),
+  ]
   const oldest = resource.database?.replicas
     .flatMap((replica) => replica.details?.backup?.backups ?? [])
     .find((backup) => backup.inHistory)

@@ -188,7 +188,7 @@ function Obstacles({
   const tasks = useTasks(cluster.id)
   const fix = useMutation({
     mutationFn: (node: string) => {
-      const command = [
+      const program = [
         'env',
         'DEBIAN_FRONTEND=noninteractive',
         'sh',
@@ -196,7 +196,7 @@ function Obstacles({
         proposal.fixes[node]?.join(' && ') ?? '',
       ]
       const title = t('proposal.prepare', { node })
-      return tasks.run({ node, title, arguments: ['run', '--timeout=30m', node, '--', ...command] })
+      return tasks.run({ node, title, arguments: ['run', '--timeout=30m', node, '--', ...program] })
     },
     onSuccess: (task) => task.state === 'Succeeded' && onFixed(),
   })
