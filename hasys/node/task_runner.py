@@ -10,7 +10,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from hasys.config import CONFIG_VARIABLE
 from hasys.model.task_states import CANCELLED, FAILED, JOIN_FILE_VARIABLE, RUNNING, SUCCEEDED
 from hasys.util import systemd
 from hasys.util.files import create_and_sync_file, memory_file
+from hasys.util.waiting import wait_until
 from hasys.v1 import api_pb2 as api
 
 _POLL_SECONDS = 0.2
@@ -40,9 +40,7 @@ def launch(directory: TaskDirectory, *settings: str) -> None:
         runner = subprocess.Popen(  # noqa: TID251
             command, env=environment, stdin=subprocess.DEVNULL, stdout=errors, stderr=errors, start_new_session=True
         )
-    deadline = time.monotonic() + START_SECONDS
-    while runner.poll() is None and not directory.is_claimed() and time.monotonic() < deadline:
-        time.sleep(_POLL_SECONDS)
+    wait_until(lambda: runner.poll() is not None or directory.is_claimed(), START_SECONDS)
     if runner.returncode is not None and not directory.is_claimed():
         with directory.claim():
             if (task := directory.read()) is not None:

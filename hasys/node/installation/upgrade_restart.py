@@ -37,6 +37,7 @@ from hasys.node.supervision.process_specs import member_roles
 from hasys.util import commands, grpc_event_loop, systemd
 from hasys.util.files import exclusive_lock
 from hasys.util.role_lock import ProcessIdentity, RoleLock
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 
@@ -333,19 +334,12 @@ class RestartPreconditions:
         self,
         config: NodeConfig,
         fetch_status: Callable[[NodeConfig], api.StatusResponse] = _fetch_status,
-        sleep: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.time,
         measure_start: Callable[[], float] = _measure_guard_startup_time,
         fetch_ttl: Callable[[NodeConfig, str], float] = _fetch_lease_ttl,
         on_progress: ProgressCallback = ignore_progress,
     ) -> None:
-        self._config, self._fetch_status, self._sleep, self._clock, self._measure_start = (
-            config,
-            fetch_status,
-            sleep,
-            clock,
-            measure_start,
-        )
+        self._config, self._fetch_status, self._clock, self._measure_start = config, fetch_status, clock, measure_start
         self._fetch_ttl, self._on_progress = fetch_ttl, on_progress
         self._redundant: frozenset[str] = frozenset()
         """The groups that were redundant at any check so far. They must be redundant again before each step."""
@@ -356,27 +350,14 @@ class RestartPreconditions:
 
         Raises ``TimedOut`` naming the obstacle, or ``Refused`` if a restart would interrupt groups.
         """
-        deadline, healthy_checks, first_obstacle = self._clock() + HEALTH_TIMEOUT_SECONDS, 0, ""
-        while True:
+        healthy_checks, first_obstacle = 0, ""
+        for _ in Attempts(HEALTH_TIMEOUT_SECONDS, _POLL_SECONDS):
             obstacle = self._find_restart_blocker(role)
             healthy_checks = 0 if obstacle else healthy_checks + 1
             if healthy_checks >= _REQUIRED_HEALTHY_CHECKS and not seconds_until_restart_slot(
                 self._member_names, self._config.name, self._clock()
             ):
                 return
-            if self._clock() > deadline:
-                raise TimedOut(
-                    msg(
-                        "renew.timed_out",
-                        "{node}: {role} still runs the previous version: {reason}; run 'hasys renew' when the "
-                        "cluster is healthy",
-                        node=self._config.name,
-                        role=role,
-                        reason=obstacle
-                        or first_obstacle
-                        or msg("renew.others_restarting", "other members are restarting"),
-                    )
-                )
             if obstacle and not first_obstacle:
                 self._on_progress(
                     msg(
@@ -388,7 +369,16 @@ class RestartPreconditions:
                     )
                 )
             first_obstacle = first_obstacle or obstacle
-            self._sleep(_POLL_SECONDS)
+        raise TimedOut(
+            msg(
+                "renew.timed_out",
+                "{node}: {role} still runs the previous version: {reason}; run 'hasys renew' when the "
+                "cluster is healthy",
+                node=self._config.name,
+                role=role,
+                reason=obstacle or first_obstacle or msg("renew.others_restarting", "other members are restarting"),
+            )
+        )
 
     def _find_restart_blocker(self, role: str) -> str:
         """Return the reason why the process of ``role`` must not be restarted now, or "" if it may be."""

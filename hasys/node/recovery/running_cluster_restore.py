@@ -7,7 +7,6 @@ before the restoring member has stopped.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -27,6 +26,7 @@ from hasys.store import backup_restore, log_replacement
 from hasys.store.backup_restore import Backup
 from hasys.util import grpc_event_loop, systemd
 from hasys.util.role_lock import RoleLock
+from hasys.util.waiting import poll
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import call_step
@@ -164,14 +164,14 @@ async def _explain_missing_votes(config: NodeConfig) -> str:
 
 def _wait(explain: Callable[[], str]) -> None:
     """Wait until ``explain`` returns an empty string. Raises ``TimedOut``."""
-    deadline = time.monotonic() + WAIT_SECONDS
-    while reason := explain():
-        if time.monotonic() >= deadline:
-            raise TimedOut(
-                msg(
-                    "restore.timed_out",
-                    "the restore is incomplete, because {reason}; finish it by hand (see 'hasys docs backup')",
-                    reason=reason,
-                )
-            )
-        time.sleep(_POLL_SECONDS)
+    poll(explain, WAIT_SECONDS, _POLL_SECONDS, error=_incomplete_error)
+
+
+def _incomplete_error(reason: str) -> TimedOut:
+    return TimedOut(
+        msg(
+            "restore.timed_out",
+            "the restore is incomplete, because {reason}; finish it by hand (see 'hasys docs backup')",
+            reason=reason,
+        )
+    )

@@ -26,6 +26,7 @@ from hasys.node.installation.upgrade_restart import (
     find_installed_members,
     seconds_until_restart_slot,
 )
+from hasys.util import waiting
 from hasys.util.files import exclusive_lock
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
@@ -42,11 +43,16 @@ def _status(**states: str) -> api.StatusResponse:
     return api.StatusResponse(cluster=api.ClusterView(quorum=True, voters=3), nodes=nodes, groups=groups)
 
 
+@pytest.fixture(autouse=True)
+def _skip_pauses(instant_waits: object) -> None:
+    """Let the simulations run in virtual time."""
+
+
 class Simulation:
-    """A wall clock that advances only by sleeping, and a cluster that returns scripted statuses."""
+    """A cluster that returns scripted statuses, and a wall clock that only the waits advance."""
 
     def __init__(self, *responses: api.StatusResponse | Exception) -> None:
-        self.now, self.responses, self.guard_start_seconds, self.lease_seconds = 0.0, list(responses), 0.1, 1.1
+        self.responses, self.guard_start_seconds, self.lease_seconds = list(responses), 0.1, 1.1
 
     def query_status(self, config: object) -> api.StatusResponse:
         response = self.responses.pop(0) if len(self.responses) > 1 else self.responses[0]
@@ -54,15 +60,15 @@ class Simulation:
             raise response
         return response
 
-    def sleep(self, seconds: float) -> None:
-        self.now += seconds
+    @property
+    def now(self) -> float:
+        return waiting.clock.now()
 
     def preconditions(self, cluster_dir: Path) -> RestartPreconditions:
         config = load(cluster_dir / "n1")
         return RestartPreconditions(
             config,
             self.query_status,
-            self.sleep,
             lambda: self.now,
             lambda: self.guard_start_seconds,
             lambda *_: self.lease_seconds,
