@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -27,7 +26,7 @@ from hasys.resources.postgresql.server import find_postmasters
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
 from hasys.resources.postgresql.slots import files as slot_files
 from hasys.util import systemd
-from hasys.util.waiting import wait_until
+from hasys.util.waiting import Attempts, wait_until
 from hasys.v1 import objects_pb2 as pb
 
 POLL_SECONDS = 0.1
@@ -240,7 +239,9 @@ class _LocalMember:
         return f"user={ROLE} " not in read_file(self._server.config) or not find_postmasters(self._server.data)
 
     def _has_synchronous_standby(self) -> bool:
-        return any(member["role"].endswith("_standby") for member in self._api.get("/cluster")["members"])
+        with suppress(Refused):  # Patroni or its store may not answer at the moment.
+            return any(member["role"].endswith("_standby") for member in self._api.get("/cluster")["members"])
+        return False
 
     def _is_other_member_leader(self) -> bool:
         urls = (url for node, url in self._settings.api_urls.items() if node != self._step.node)
@@ -282,14 +283,16 @@ class _LocalMember:
     # ------------------------------------------------------------ helpers
     def _set_paused(self, is_paused: bool) -> None:
         """Pause or resume the cluster, and wait until this member has noticed."""
-        deadline = time.monotonic() + TIMEOUT_SECONDS / 3
-        while True:
+        for _ in Attempts(TIMEOUT_SECONDS / 3, POLL_SECONDS):
             try:
                 self._api.set_paused(is_paused)
                 break
             except Refused as e:  # Patroni answers 409 if another node has made the same change meanwhile.
-                if " 409 " not in str(e) or time.monotonic() > deadline:
+                if " 409 " not in str(e):
                     raise
+                conflict = e
+        else:
+            raise conflict
         _wait_until(
             lambda: (status := self._api.status()) and bool(status.get("pause")) == is_paused,
             TIMEOUT_SECONDS,

@@ -6,12 +6,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from hasys.adoption.patroni import plan
 from hasys.adoption.patroni.installation import read_installation
 from hasys.adoption.patroni.plan import LiveCluster, Member, StepSettings
+from hasys.adoption.patroni.steps import _LocalMember
 from hasys.adoption.patroni.vip_manager import VipManager, find_vip_managers
 from hasys.model.errors import Refused
 from hasys.util import commands
@@ -152,3 +154,20 @@ def test_vip_manager_is_read_from_its_file_variables_and_options(
         fake_systemd(monkeypatch, "vip-manager.service", f"{start}Environment={variable}\n")
         with pytest.raises(Refused, match="cannot take it over"):
             find_vip_managers("shop")
+
+
+def test_silent_patroni_does_not_fail_optional_wait_for_synchronous_standby() -> None:
+    member = Mock()
+    member._api.get.side_effect = [Refused("no answer"), {"members": [{"role": "sync_standby"}]}]
+    assert [_LocalMember._has_synchronous_standby(member) for _ in range(2)] == [False, True]
+
+
+@pytest.mark.usefixtures("instant_waits")
+def test_pause_is_repeated_after_conflict_until_timeout() -> None:
+    member, conflict = Mock(), Refused("HTTP 409 Conflict")
+    member._api.set_paused.side_effect = [conflict, None]
+    _LocalMember._set_paused(member, True)
+    assert member._api.set_paused.call_count == 2
+    member._api.set_paused.side_effect = conflict
+    with pytest.raises(Refused, match="409"):
+        _LocalMember._set_paused(member, True)
