@@ -167,6 +167,7 @@ def stop_and_start(world: World, rng: Random) -> None:
 def drain(world: World, rng: Random) -> None:
     node = rng.choice(world.cluster.nodes)
     world.drained.add(node)
+    _note_fault(world)  # Unlike a switchover, a drain does not wait for an asynchronous replica.
     world.command(_terminal(world, rng), "drain", node, "--timeout", "90s")
 
 
@@ -448,6 +449,7 @@ def _power_on(world: World, names: list[str]) -> None:
 def _shut_down(world: World, node: str) -> None:
     world.log(f"    shut down {node}")
     until(lambda: world.cluster.machine(node).processes("agent"), 60, f"{node} to have booted")
+    _note_fault(world)
     world.lab.shutdown(node, "node", timeout=180)
 
 
