@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.prose_fields import get_prose
-from hasys.model.coded_messages import concat, msg
+from hasys.model.coded_messages import concat, iter_coded_messages, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.placement_records import NodeState, Phase
 from hasys.util.waiting import Attempts
@@ -210,6 +210,19 @@ async def _wait_until_started_elsewhere(client: Client, node: str, groups: Colle
     )
 
 
+async def _check_data_suits_remaining_members(client: Client, name: str) -> None:
+    """Raise :class:`Refused` if two servers would remain, and some data needs a third voter.
+
+    Only the leader knows the resulting policy. It checks that first, and removes no member that a group still lists.
+    """
+    try:
+        await client.remove_member(name)
+    except Refused as refusal:
+        codes = (message.code for message in iter_coded_messages(refusal.args[0]))
+        if any(code.startswith(("validation.", "api.removal_endangers_replica")) for code in codes):
+            raise
+
+
 async def remove_from_groups(client: Client, name: str, on_progress: ProgressCallback, successor: str = "") -> None:
     """Remove every reference to a node from the groups and fence agents, and wait until it has released the groups.
 
@@ -218,6 +231,8 @@ async def remove_from_groups(client: Client, name: str, on_progress: ProgressCal
     groups = await list_groups_of_node(client, name)
     for group in groups:  # Refuse before any group has changed.
         check_can_lose_node(await load_group(client, group), name)
+    if groups and not successor:
+        await _check_data_suits_remaining_members(client, name)
     for group in groups:
         await edit_group(client, group, add=successor, like=name, remove=name)
         on_progress(

@@ -13,7 +13,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.membership.members import check_can_leave
 from tests.support.cli.fixtures import Run
-from tests.support.cli.real_cluster import RealCluster
+from tests.support.cli.real_cluster import STORES, RealCluster
 from tests.support.messages import has_message, pattern
 
 
@@ -64,12 +64,14 @@ def test_leave_on_non_member_is_refused(hasys: Run) -> None:
 
 
 @pytest.fixture
-def cluster(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RealCluster]:
+def cluster(
+    request: pytest.FixtureRequest, hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[RealCluster]:
     """Start a cluster of real stores on a machine without systemd."""
     monkeypatch.setattr("hasys.util.systemd.RUNTIME_DIR", tmp_path / "none")
     monkeypatch.setattr("hasys.node.installation.systemd_unit_installer.UNIT_DIR", tmp_path / "none")
     real_cluster = RealCluster(hasys, tmp_path / "c")
-    real_cluster.init()
+    real_cluster.init(getattr(request, "param", STORES))
     yield real_cluster
     real_cluster.close()
 
@@ -122,3 +124,26 @@ def test_refused_leave_changes_nothing(cluster: RealCluster) -> None:
     assert specs(cluster) == before
     assert cluster.run("leave", "--config", cluster.directory / "n2").exit_code == 1, "the command was not confirmed"
     assert cluster.states().keys() == {"n1", "n2", "w"}
+
+
+REPLICA_COMMAND = """\
+apiVersion: hasys/v1
+kind: Group
+metadata: {name: web}
+spec: {nodes: [{name: n1}, {name: n2}, {name: n3}]}
+---
+apiVersion: hasys/v1
+kind: Command
+metadata: {name: roles, group: web}
+spec: {run: {command: [promote]}, standby: {command: [follow]}, standbyNeedsActive: true}
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cluster", [("n1", "n2", "n3")], indirect=True)
+def test_third_voter_that_the_data_needs_stays_in_its_groups(cluster: RealCluster) -> None:
+    cluster.wait_until(lambda: not cluster.run("apply", "-f", "-", text=REPLICA_COMMAND).exit_code, "the cluster level")
+    before = specs(cluster)
+    refusal = cluster.run_refused("member", "remove", "n3", "--update-groups")
+    assert has_message(refusal, "api.removal_endangers_replica", node="n3")
+    assert specs(cluster) == before
