@@ -62,9 +62,11 @@ def _rescan_loop_device(node: Path) -> None:
 
 
 def _run(*command: str) -> None:
-    with suppress(OSError):  # if the tool is not installed, it manages no device here
-        # The timeout of this whole program also kills the tool.
-        subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)  # noqa: TID251
+    """Run a tool and wait until its pipes close. If it is not installed, it manages no device here."""
+    # The caller's timeout kills this program and its descendants. The tool is detached from them, because a killed
+    # lvchange can leave its device suspended.
+    detached = ("setsid", "--fork", *command)
+    subprocess.run(detached, stdin=subprocess.DEVNULL, capture_output=True, check=False)  # noqa: TID251
 
 
 if __name__ == "__main__":
