@@ -35,8 +35,8 @@ from hasys.util.waiting import Attempts
 
 REBOOT_REQUIRED_FILES = (Path("/run/reboot-required"), Path("/run/reboot-needed"))
 """The files with which packages request a reboot on Debian and on SUSE."""
-_QUERY_TIMEOUT_SECONDS = 300.0
-_DNF_REBOOT_QUERY = ("env", "LC_ALL=C", "timeout", "20", "dnf", "--disablerepo=*", "needs-restarting", "-r")
+_QUERY_TIMEOUT_SECONDS = 60.0
+_DNF_REBOOT_QUERY = ("timeout", "20", "dnf", "--disablerepo=*", "needs-restarting", "-r")
 KEPT_JOBS = 20
 """The number of jobs whose output stays on the machine."""
 _SCHEDULED_SHUTDOWN_FILE = Path("/run/systemd/shutdown/scheduled")
@@ -111,7 +111,8 @@ class Job:
         settings = ("Environment=DEBIAN_FRONTEND=noninteractive", "KillMode=process", "User=root")
         arguments = ["--quiet", "--collect", f"--unit={self._unit}", f"--working-directory={self._directory}"]
         arguments += [f"--property={setting}" for setting in settings]
-        commands.run(["systemd-run", *arguments, "/bin/sh", "script"], timeout=systemd.TIMEOUT_SECONDS)
+        with suppress(commands.CommandTimeout):  # The job may have started, which its report will show.
+            commands.run(["systemd-run", *arguments, "/bin/sh", "script"], timeout=systemd.TIMEOUT_SECONDS)
 
     def cancel(self) -> None:
         """End all processes of the job, if it is running."""
@@ -161,8 +162,11 @@ def _is_shutdown_pending(start_marker: Path) -> bool:
             return True
     # logind waits for inhibitors, such as that of unattended-upgrades, before systemd begins to stop.
     logind = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
-    is_preparing = _query("busctl", "--timeout=5", "get-property", *logind, "PreparingForShutdown").endswith("true")
-    return is_preparing or systemd.is_shutting_down()
+    try:
+        preparing = _query("busctl", "--timeout=5", "get-property", *logind, "PreparingForShutdown")
+        return preparing.endswith("true") or systemd.is_shutting_down()
+    except commands.CommandTimeout:  # A shutdown cannot be ruled out yet.
+        return True
 
 
 def _query(*command: str) -> str:

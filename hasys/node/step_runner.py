@@ -44,6 +44,8 @@ def run_step(command: Sequence[str], handlers: Handlers, *, as_answer: bool) -> 
         )
     try:
         return write_reply(call.step, handlers[call.step](*call.arguments.values()), as_answer=as_answer)
+    except Refused:  # The failure of a program is also an OSError, but has its own message.
+        raise
     except OSError as error:
         raise Refused(f"{error.filename or name}: {error.strerror or error}") from None
 
