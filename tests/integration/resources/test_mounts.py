@@ -11,6 +11,7 @@ import pytest
 from hasys.linux.disks import device
 from hasys.model.mount_table import Mount, parse_mountinfo
 from hasys.resources.volume.mounts import MountManager
+from hasys.util import commands
 from tests.support.messages import english
 
 pytestmark = pytest.mark.anyio
@@ -74,8 +75,9 @@ async def test_mounted_file_system_has_failed_when_its_disk_was_removed(
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])  # subprocesses run in real time
 async def test_command_is_killed_on_timeout_and_has_no_exit_code() -> None:
     mounts = MountManager()
+    abandoned = set(commands._abandoned)
     assert await mounts._run(("sleep", "600"), 0.05) == (None, "")
     with anyio.move_on_after(0.05):
         await mounts._run(("sleep", "600"))
-    assert mounts._runner.hung == {}
+    assert commands._abandoned <= abandoned
     assert await mounts._run(("echo", "yes"), 10) == (0, "yes\n")
