@@ -17,6 +17,7 @@ from hasys.api.schema.kinds import kind_of
 from hasys.api.schema.render import dump_yaml, message_to_json, to_json
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
+from hasys.model.output_decoding import decode_output
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -99,7 +100,8 @@ async def _fetch_inventory(cluster: Client, node: str) -> str:
 
 async def _fetch_log(cluster: Client, node: str) -> str:
     data = b"".join([response.text async for response in cluster.logs(node, lines=LOG_LINES)])
-    return _redact_text(data.decode("utf-8", "replace"))
+    # Redact first, because Korean decoding can join a stray byte with the first letter of a keyword.
+    return decode_output(_redact_text(data.decode(errors="surrogateescape")).encode(errors="surrogateescape"))
 
 
 def _operation_json_without_output(operation: pb.Operation) -> Any:

@@ -133,21 +133,17 @@ def mark_inherited_wal_archived(cluster: PostgresCluster) -> None:
     After a promotion this replica would archive them again, and a command that refuses to overwrite would fail forever.
     """
     ready = [file.stem for file in _status_dir(cluster).glob("*.ready")]
-    if ready and _get_setting(cluster, "archive_mode") != "always":
+    if ready and query_setting(cluster, "archive_mode") != "always":
         _mark_done(cluster, ready)
 
 
 def _archive_command(cluster: PostgresCluster) -> str | None:
     """Return ``archive_command``, an empty string if only the server can archive, or None if archiving is off."""
-    if _get_setting(cluster, "archive_mode") == "off":
+    if query_setting(cluster, "archive_mode") == "off":
         return None
-    if cluster.version >= _ARCHIVE_LIBRARY_VERSION and _get_setting(cluster, "archive_library"):
+    if cluster.version >= _ARCHIVE_LIBRARY_VERSION and query_setting(cluster, "archive_library"):
         return ""
-    return _get_setting(cluster, "archive_command")
-
-
-def _get_setting(cluster: PostgresCluster, name: str) -> str:
-    return query_setting(cluster, name)
+    return query_setting(cluster, "archive_command")
 
 
 def _mark_done(cluster: PostgresCluster, names: Sequence[str]) -> None:

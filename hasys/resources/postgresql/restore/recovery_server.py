@@ -19,6 +19,7 @@ from typing import Any
 
 import anyio
 
+from hasys.model.output_decoding import decode_output
 from hasys.model.postgresql_restore import RecoveryTarget
 from hasys.resources.application.process import CommandSpec
 from hasys.resources.application.service_interface import ServicePaths, StartFailed
@@ -209,7 +210,7 @@ class RecoveryServer(PostgresServer):
 
     def _read_fetch_error(self) -> str:
         with suppress(OSError):
-            if output := (self._area.work / "error").read_text("utf-8", "replace"):
+            if output := decode_output((self._area.work / "error").read_bytes()):
                 return describe_failure(output)
         return ""
 
