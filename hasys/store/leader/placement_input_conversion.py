@@ -22,6 +22,7 @@ from hasys.model.database_replica_record import DatabaseHistory
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceLossPolicy
+from hasys.model.placement_records import ResourceState
 from hasys.store.leader import group_move_precondition_check
 from hasys.store.record_conversion import (
     fencing_record,
@@ -232,7 +233,7 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         name=ref.name,
         node=status.node,
         epoch=status.epoch,
-        state=model.ResourceState(status.state or "Unknown"),
+        state=ResourceState(status.state or "Unknown"),
         message=restore_codes(status.message, status.codes),
         essential=stored.spec.on_start_failure != pb.Continue,
         version=stored.metadata.resource_version,
