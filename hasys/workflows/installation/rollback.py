@@ -39,7 +39,7 @@ class Undo:
     """What undoes an installation. It is stored with the unfinished command, so the field names must not change."""
 
     handback: Handback
-    commands: dict[str, tuple[str, ...]]
+    commands: Mapping[str, tuple[str, ...]]
     """For each node, the commands that restore its state before the installation."""
     steps: tuple[str, ...]
     """The commands that prepare each node."""
