@@ -19,6 +19,7 @@ from hasys.api.schema.unfinished_commands import HEARTBEAT_SECONDS, NAME_PREFIX,
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.util.cancellation import finish_despite_cancellation
+from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -128,23 +129,21 @@ async def wait_for_abandoned_steps(cluster: Client, texts: Collection[str], time
 
     Such a step has one of ``texts`` in its command line.
     """
-    for _ in range(round(timeout / POLL_SECONDS)):
+    async for _ in Attempts(timeout, POLL_SECONDS):
         operations = (obj.operation for obj in (await cluster.list("Operation")).objects)
         pending = (item.spec for item in operations if item.status.state not in ("Succeeded", "Failed"))
         nodes = {spec.node for spec in pending if any(text in shlex.join(spec.command) for text in texts)}
         if not nodes or all(node.state == "Lost" for node in (await cluster.status()).nodes if node.name in nodes):
             return
-        await asyncio.sleep(POLL_SECONDS)
 
 
 async def _wait_for_turn(cluster: Client, subject: str) -> pb.ClusterStatus:
     """Return the cluster's status once no command runs for the subject. One that was just killed still seems to."""
-    for _ in range(round(1.5 * SILENCE_SECONDS / POLL_SECONDS)):
+    async for _ in Attempts(1.5 * SILENCE_SECONDS, POLL_SECONDS):
         status = next((obj.cluster.status for obj in (await cluster.list("Cluster")).objects), pb.ClusterStatus())
         if (record := _find_record(status, subject)) is None or record.interrupted:
             return status
         obstacle = describe_in_progress(record)
-        await asyncio.sleep(POLL_SECONDS)
     raise Refused(obstacle)
 
 
