@@ -212,6 +212,8 @@ def advance_generation(
         elif obj.HasField("cluster"):
             obj.cluster.status.history += generation.steps
             obj.cluster.status.ClearField("heir")
+            if generation.is_restore:  # Their remedies could discard the data that was written since the backup.
+                obj.cluster.status.ClearField("unfinished_commands")
         elif obj.HasField("node"):
             obj.node.status.fence_confirmed = False
             obj.node.status.ClearField("fence_boot_id")
