@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -156,6 +157,15 @@ async def run_operation_or_raise(cluster: Client, spec: pb.OperationSpec, timeou
     status = (await run_operation(cluster, spec, timeout)).status
     if status.state != "Succeeded":
         raise OperationFailed(get_prose(status, "message"))
+
+
+async def wait_for_stops(cluster: Client, groups: Collection[str], timeout: float) -> None:
+    """Wait at most ``timeout`` for the stops of the groups to end. Until then, the leader refuses to start them."""
+    async for _ in Attempts(timeout, 0.2):
+        operations = (obj.operation for obj in (await cluster.list("Operation")).objects)
+        pending = (item.spec for item in operations if item.status.state not in _FINAL_STATES)
+        if not any(spec.type == pb.OperationSpec.Stop and spec.group in groups for spec in pending):
+            return
 
 
 async def _describe_blocker(cluster: Client, group: str) -> str:

@@ -16,6 +16,7 @@ from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.util.waiting import Attempts, poll_async
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import wait_for_stops
 from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
 
 if TYPE_CHECKING:
@@ -221,6 +222,8 @@ async def _request_site_switchover(cluster: Client, target: str, can_retry: bool
 
 async def restart_groups(cluster: Client, names: Sequence[str]) -> None:
     """Restart the groups that were stopped for a site switchover or step-down that did not happen."""
+    with suppress(HasysError):
+        await wait_for_stops(cluster, names, _READY_TIMEOUT_SECONDS)
     for name in names:
         with suppress(HasysError):  # A stop with a time limit then ends by itself.
             await cluster.create_operation(pb.OperationSpec(type=pb.OperationSpec.Start, group=name))

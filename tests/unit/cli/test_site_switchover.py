@@ -39,6 +39,9 @@ class FakeLeader:
             ],
         )
 
+    async def list(self, kind: str) -> api.ListResponse:
+        return api.ListResponse()
+
     async def create_operation(self, spec: pb.OperationSpec) -> None:
         self.operations.append((pb.OperationSpec.Type.Name(spec.type), spec.group, virtual_time.now()))
         self._phase = "Stopped" if spec.type == pb.OperationSpec.Stop else "Running"

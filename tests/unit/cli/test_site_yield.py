@@ -32,6 +32,9 @@ class AlreadyYieldedSite:
             cluster=api.ClusterView(rival="dr1"), groups=[api.GroupView(name="shop", phase=phase)]
         )
 
+    async def list(self, kind: str) -> api.ListResponse:
+        return api.ListResponse()
+
     async def create_operation(self, spec: pb.OperationSpec) -> None:
         self.operations.append((pb.OperationSpec.Type.Name(spec.type), spec.group))
 
