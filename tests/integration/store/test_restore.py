@@ -48,6 +48,14 @@ def test_restore_drops_managers_because_they_may_have_been_revoked(config: NodeC
     assert not [obj for obj in prepare_restored_state(backup, config).objects if obj.HasField("manager")]
 
 
+def test_restore_drops_unfinished_commands_because_their_remedies_are_outdated(config: NodeConfig) -> None:
+    backup = make_backup(config)
+    state = store_pb2.Snapshot.FromString(backup.data)
+    next(obj for obj in state.objects if obj.HasField("cluster")).cluster.status.unfinished_commands.add(group="db")
+    restored = prepare_restored_state(replace(backup, data=state.SerializeToString()), config)
+    assert not any(obj.cluster.status.unfinished_commands for obj in restored.objects)
+
+
 def test_backup_file_round_trips_and_damage_is_detected(config: NodeConfig) -> None:
     backup = make_backup(config)
     raw = encode_backup(backup)

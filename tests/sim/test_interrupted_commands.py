@@ -1,0 +1,340 @@
+"""After an interruption at any step of a command, the service runs, or ``hasys status`` names the remedy."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shlex
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock
+
+import click
+import pytest
+
+from hasys.api.schema.unfinished_commands import SILENCE_SECONDS
+from hasys.cli import cluster_connection
+from hasys.cli.main import app
+from hasys.model.errors import Refused
+from hasys.model.manager_protection import MANAGER_UNIT, ManagerCheck
+from hasys.model.service_protection import Prerequisites, ServiceProfile
+from hasys.v1 import api_pb2 as api
+from hasys.workflows.membership.members import evacuate_and_remove
+from hasys.workflows.tracking import Superseded, track_command
+from tests.support.cli.simulated_cluster import Process, SimulatedCluster, simulated_cluster
+from tests.support.messages import has_message, pattern
+
+ADDRESS = "192.0.2.100/24"
+INSTALL = f"module install mariadb --group db --node n1 --node n2 --set address={ADDRESS} --set check-address=no --yes"
+PROTECT = f"protect mariadb --group db --node n2 --address {ADDRESS} --yes"
+PROTECT_MANAGER = f"manager protect --group db --node n2 --address {ADDRESS} --yes"
+UPGRADE_DATABASE = "postgresql upgrade db --to 17 --yes"
+RESTORE_DATABASE = "postgresql restore db --name 'before the import' --yes"
+CREATE_VOLUME = "volume create data -g db --size 1G --mount /srv/data"
+SERVICE, DATABASE, TWO_SITES = (f"apply {name}.yaml --wait" for name in ("service", "database", "sites"))
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """A command, and the commands that prepare the cluster for it. Without any, systemd runs the service on n1."""
+
+    command: str
+    setup: tuple[str, ...] = ()
+    starts_fail: bool = False
+    timed_stop: float = 0.0
+    """The seconds after which the stopped groups start by themselves."""
+
+
+SCENARIOS = {
+    "module install": Scenario(f"{INSTALL} --set config=local"),
+    "module install: rollback": Scenario(f"{INSTALL} --set config=local", starts_fail=True),
+    "module install: volume": Scenario(f"{INSTALL} --set data=volume --set device=/dev/sdb --set resource=data"),
+    "module upgrade": Scenario("module upgrade db --set config=replicated --yes", (f"{INSTALL} --set config=local",)),
+    "protect": Scenario(f"{PROTECT} --no-module"),
+    "protect: rollback": Scenario(f"{PROTECT} --no-module", starts_fail=True),
+    "protect: module": Scenario(f"{PROTECT} --set config=local --set check-address=no"),
+    "unprotect": Scenario("unprotect db --yes", (f"{PROTECT} --no-module",)),
+    "manager protect": Scenario(PROTECT_MANAGER),
+    "manager unprotect": Scenario("manager unprotect --yes", (PROTECT_MANAGER,)),
+    "apply": Scenario("apply --prune moved.yaml", (SERVICE,)),
+    "postgresql restore": Scenario(RESTORE_DATABASE, (DATABASE,)),
+    "postgresql restart": Scenario("postgresql restart db --yes", (DATABASE,)),
+    "postgresql reload": Scenario("postgresql reload db", (DATABASE,)),
+    "postgresql upgrade": Scenario(UPGRADE_DATABASE, (DATABASE,)),
+    "postgresql upgrade: rollback": Scenario("postgresql upgrade db --rollback --yes", (DATABASE, UPGRADE_DATABASE)),
+    "postgresql upgrade: finish": Scenario("postgresql upgrade db --finish --yes", (DATABASE, UPGRADE_DATABASE)),
+    "rolling": Scenario("rolling --yes --no-reboot --skip n3 --skip w --skip dr -- true", (SERVICE,)),
+    "leave": Scenario("leave --yes", (SERVICE,)),
+    "member include": Scenario("member include n3 db --yes", (SERVICE,)),
+    "member remove": Scenario("member remove n2 --update-groups", (SERVICE,)),
+    "member replace": Scenario("member replace n1 n3 --address 192.0.2.3 --ca . --out .", (SERVICE,)),
+    "site move": Scenario("site move busan --stop-time 5s --yes", (TWO_SITES,), timed_stop=35),
+    "site yield": Scenario("site yield --timeout 5s --yes", (TWO_SITES,), timed_stop=35),
+    "volume create": Scenario(CREATE_VOLUME, (SERVICE,)),
+    "volume grow": Scenario("volume grow data --size 2G", (SERVICE, CREATE_VOLUME)),
+}
+WITHOUT_SCENARIO = {
+    "changes nothing in the cluster": """
+        backup, cert show, check, completion, demo, describe, diff, directory status, docs, doctor, events, get,
+        history, import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs,
+        maintenance status, manager list, manager notifier list, manager notifier test, manager snapshot, member here,
+        member list, module check, module list, module new, module pack, module show, networks, new directory,
+        new mariadb, new postgresql, node inventory, ocf agents, ocf describe, policy show, postgresql backup list,
+        postgresql config show, postgresql slots, postgresql status, quarantine export, quarantine inspect,
+        quarantine list, site checklist, status, support, try, version, volume status, what-if, witness list""",
+    "stores one request, which the cluster carries out without the client": """
+        adopt, approve, cancel, directory compare, drain, drill, edit, failover, fence-confirm, maintenance off,
+        maintenance on, node hand-over, node restart-process, pause, policy set, policy undo, postgresql backup disable,
+        postgresql backup run, postgresql replication, replica rebuild, resolve, restart, resume, retry, run,
+        site confirm, start, stop, switchover, undrain""",
+    "stops nothing that it would have to start again": """
+        cert fetch-ca, cert issue, cert keep, cert renew, delete, directory relabel, init, install, invite, join,
+        manager ceiling, manager install, manager invite, manager join, manager link, manager notifier install,
+        manager notifier invite, manager notifier join, manager notifier revoke, manager reset-second-factor,
+        manager revoke, member add, postgresql backup setup, postgresql config reset, postgresql config set,
+        postgresql config share, postgresql pooler, quarantine delete, uninstall, volume connect, volume remove,
+        volume resolve, volume verify, witness add, witness remove, witness restart""",
+    "restarts the store itself, so only a lab cluster can run it": "renew, restore, site recover, upgrade",
+    "is a process, a front end of other commands, or one step of another command": """
+        agent run, command-files, guard run, guard stand-in, health run, manager notifier run, manager run,
+        manager standby, menu, node job, node run, node service, node volume, store hold, store run, telemetry run, top,
+        witness run, witness serve""",
+}
+
+
+def list_commands(command: click.Command = app, *path: str) -> Iterator[str]:
+    if not isinstance(command, click.Group):
+        yield " ".join(path)
+        return
+    for name in command.list_commands(context := click.Context(command)):
+        yield from list_commands(command.get_command(context, name), *path, name)
+
+
+def test_every_command_has_a_scenario_or_needs_none() -> None:
+    listed = [name.strip() for names in WITHOUT_SCENARIO.values() for name in names.split(",")]
+    listed += {name.partition(":")[0] for name in SCENARIOS}
+    assert sorted(list_commands()) == sorted(listed), "Add a command that has several steps to SCENARIOS."
+
+
+@pytest.fixture(autouse=True)
+def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Write the manifests, and replace what the commands read from the machine on which they run, which is n1."""
+
+    def document(kind: str, name: str, group: str, **spec: object) -> str:
+        metadata = {"name": name, "group": group} if group else {"name": name}
+        return json.dumps({"apiVersion": "hasys/v1", "kind": kind, "metadata": metadata, "spec": spec})
+
+    def group(name: str, *nodes: str) -> str:
+        return document("Group", name, "", nodes=[{"name": node, "priority": 9 - i} for i, node in enumerate(nodes)])
+
+    def profile(unit: str) -> ServiceProfile:
+        return ServiceProfile(unit, Prerequisites("n1", unit), data_directories=("/var/lib/mysql",))
+
+    async def find_yielding_site(*_: object) -> tuple[tuple[str, ...], api.StatusResponse]:
+        return (), await cluster_connection.connect().status()
+
+    pair, address = group("db", "n1", "n2"), document("VirtualIP", "ip", "db", address=ADDRESS)
+    backup = {"stanza": "db", "repository": "/backup"}
+    manifests = {
+        "service": [pair, address, document("SystemdUnit", "unit", "db", unit="mariadb.service")],
+        "database": [pair, address, document("PostgreSQL", "pg", "db", cluster="15/main", backup=backup)],
+        "sites": [group("db", "n1", "n2", "dr"), address],
+        "moved": [pair, group("new", "n1", "n2"), document("VirtualIP", "ip", "new", address=ADDRESS)],
+        "client": [],
+    }
+    for name, documents in manifests.items():
+        (tmp_path / f"{name}.yaml").write_text("\n---\n".join(documents))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HASYS_CONTEXT", str(tmp_path / "client.yaml"))
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    replacements: dict[str, Callable[..., object]] = {
+        "module.parameters.detect_value": lambda *_: "",
+        "protect.protect._inspect": lambda *_: (profile("mariadb.service"), ["n1", "n2"]),
+        "protect.protect.list_local_addresses": list,
+        "manager_protection.list_local_addresses": list,
+        "manager_protection.local_node_name": lambda: "n1",
+        "manager_protection.load_protection": lambda: None,
+        "manager_protection.inspect_manager": lambda wanted, node: (ManagerCheck(wanted, node), profile(MANAGER_UNIT)),
+        "rolling.rolling_resume_unit.remove": lambda: None,
+        "member._prepare_local_server": lambda **_: None,
+        "leave.load_local_config": lambda path: None,
+        "leave.check_quarantine_empty": lambda config: None,
+        "leave.leave_cluster": lambda _, echo: cluster_connection.run_with_client(
+            lambda client: evacuate_and_remove(client, "n1", echo)
+        ),
+        "site.find_yielding_site": find_yielding_site,
+        "site.surviving_servers_if_behind": AsyncMock(return_value=()),
+        "site.run_with_client_for_servers": lambda path, servers, task: task(cluster_connection.connect()),
+    }
+    for name, replacement in replacements.items():
+        monkeypatch.setattr(f"hasys.cli.commands.{name}", replacement)
+
+
+@contextmanager
+def prepared(scenario: Scenario) -> Iterator[SimulatedCluster]:
+    Path("rolling.json").unlink(missing_ok=True)
+    with simulated_cluster() as cluster:
+        cluster.nodes.servers["n1"].is_enabled = cluster.nodes.servers["n1"].is_active = not scenario.setup
+        for command in scenario.setup:
+            cluster.must_run(*shlex.split(command))
+        cluster.nodes.starts_fail = scenario.starts_fail
+        cluster.engine.competitor = "dr" if scenario.command.startswith("site yield") else ""
+        yield cluster
+
+
+def is_served(cluster: SimulatedCluster) -> bool:
+    """Return whether clients reach the service, and would after a reboot. Fail if it runs twice or on old data."""
+    units = [server for server in cluster.nodes.servers.values() if server.is_active]
+    addresses = [obj for obj in cluster.machine.list("VirtualIP") if obj.virtual_ip.status.state == "Running"]
+    assert len(units) + len(addresses) <= 1, "the service runs twice"
+    assert not (units and cluster.nodes.is_on_volume), "the service runs on data that was already copied"
+    is_in_group = bool(addresses) and not cluster.nodes.starts_fail
+    return is_in_group or any(server.is_enabled for server in units) or cluster.engine.has_yielded
+
+
+def unfinished_commands(cluster: SimulatedCluster) -> list[dict[str, Any]]:
+    return json.loads(cluster.must_run("status", "-o", "json"))["cluster"]["unfinishedCommands"]
+
+
+def interrupt(cluster: SimulatedCluster, command: str, fault: str, step: int) -> Process:
+    def after_step(process: Process) -> None:
+        if len(process.steps) == step:
+            process.terminal.is_lost = True
+            process.send_signal({"hangup": signal.SIGHUP, "SIGTERM": signal.SIGTERM}.get(fault, signal.SIGKILL))
+            if fault == "power loss":
+                cluster.nodes.cut_power("n1")
+
+    process = cluster.run(*shlex.split(command), after_step=after_step)
+    assert process.terminal.is_lost, process.terminal.getvalue()
+    return process
+
+
+def run_remedy(cluster: SimulatedCluster, record: dict[str, Any]) -> None:
+    assert record["interrupted"]
+    text = cluster.must_run("status")
+    assert f"'{record['command']}'" in text
+    assert f"\n  {record['remedy']}\n" in text
+    program, *arguments = shlex.split(record["remedy"])
+    assert program == "hasys"
+    cluster.must_run(*arguments, *(() if arguments[0] in ("start", "apply") else ("--yes",)))
+    cluster.sleep(3)
+
+
+def list_cases() -> Iterator[Any]:
+    """Yield each scenario with each fault. Those that mostly repeat the steps of another case are deep."""
+    for name in SCENARIOS:
+        for fault in ("hangup", "SIGKILL", "power loss"):
+            is_repetition = name.startswith("protect:") or (name, fault) == ("manager protect", "hangup")
+            is_deep = is_repetition or (fault == "power loss" and name not in ("module install", "postgresql restore"))
+            yield pytest.param(name, fault, marks=[pytest.mark.deep] if is_deep else [])
+
+
+@pytest.mark.parametrize(("name", "fault"), list(list_cases()))
+def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
+    scenario = SCENARIOS[name]
+    with prepared(scenario) as cluster:
+        control = cluster.run(*shlex.split(scenario.command))
+        cluster.sleep(3)
+        assert control.exit_status == int(scenario.starts_fail), control.terminal.getvalue()
+        assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])
+    assert len(control.steps) > 1
+    for step, request in enumerate(control.steps, 1):
+        with prepared(scenario) as cluster:
+            process = interrupt(cluster, scenario.command, fault, step)
+            cluster.sleep(max(SILENCE_SECONDS, scenario.timed_stop if fault != "hangup" else 0) + 3)
+            try:
+                assert fault != "hangup" or is_served(cluster) or cluster.nodes.is_on_volume
+                for record in unfinished_commands(cluster):
+                    run_remedy(cluster, record)
+                    assert unfinished_commands(cluster) == []
+                assert is_served(cluster), cluster.must_run("status")
+                assert cluster.nodes.restores <= 1
+            except AssertionError as error:
+                error.add_note(f"{fault} after step {step}:\n{request}\n{process.terminal.getvalue()}")
+                raise
+        if process.exit_status == 0:  # The command has run all later steps without its terminal.
+            break
+
+
+@pytest.mark.parametrize("name", ["module install", "module upgrade", "protect", "site move"])
+def test_sigterm_acts_like_ctrl_c(name: str) -> None:
+    with prepared(SCENARIOS[name]) as cluster:
+        process = interrupt(cluster, SCENARIOS[name].command, "SIGTERM", 2)
+        cluster.sleep(3)
+        assert process.exit_status != 0
+        assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])
+
+
+def test_second_interrupted_installation_is_undone_to_the_state_before_the_first() -> None:
+    with prepared(scenario := SCENARIOS["module install"]) as cluster:
+        for _ in range(2):
+            assert interrupt(cluster, scenario.command, "SIGKILL", 2).exit_status == "died"
+        cluster.must_run("unprotect", "db", "--yes")  # It waits until the leader has noticed the kill.
+        assert is_served(cluster)
+
+
+def test_restore_is_no_longer_advised_once_the_group_has_run_again() -> None:
+    with prepared(SCENARIOS["postgresql restore"]) as cluster:
+        interrupt(cluster, RESTORE_DATABASE, "SIGKILL", 3)
+        cluster.sleep(SILENCE_SECONDS + 2)
+        assert "--name=before the import" in shlex.split(unfinished_commands(cluster)[0]["remedy"])
+        for command in ("start", "stop"):
+            cluster.must_run(command, "db")
+            assert unfinished_commands(cluster) == []
+            cluster.sleep(2)
+
+
+def test_notice_appears_for_a_group_that_does_not_exist_until_it_is_cancelled() -> None:
+    with prepared(scenario := SCENARIOS["module install"]) as cluster:
+        interrupt(cluster, scenario.command, "SIGKILL", 2)
+        cluster.sleep(SILENCE_SECONDS + 2)
+        cluster.must_run("cancel", "unfinished-db", "--dry-run")
+        assert "hasys unprotect db" in cluster.run("status", "db").terminal.getvalue()
+        cluster.must_run("cancel", "unfinished-db")
+        assert unfinished_commands(cluster) == []
+
+
+def test_running_command_writes_nothing_gets_no_remedy_and_excludes_another() -> None:
+    with simulated_cluster() as cluster:
+        client = Process(cluster, lambda process: None)
+        first = track_command(client, "db", "hasys protect", "hasys unprotect db")
+        cluster.complete(first.__aenter__())
+        stored = cluster.machine.cluster()
+        cluster.sleep(3 * SILENCE_SECONDS)
+        assert cluster.machine.cluster() == stored
+        assert has_message(text := cluster.must_run("status"), "unfinished_command.in_progress")
+        assert "hasys unprotect" not in text
+        assert has_message(cluster.run("cancel", "unfinished-db").terminal.getvalue(), "unfinished_command.in_progress")
+        second = api.TrackCommandRequest(command={"name": "unfinished-db", "id": "other"})
+        with pytest.raises(Refused, match=pattern("unfinished_command.in_progress")):
+            cluster.complete(client.call("/hasys.v1.Operations/TrackCommand", second, None, 1))
+        cluster.complete(first.__aexit__(None, None, None))
+        assert unfinished_commands(cluster) == []
+
+
+def test_installation_is_undone_on_a_standby_with_the_data_while_the_first_node_is_off() -> None:
+    with prepared(scenario := SCENARIOS["module install: rollback"]) as cluster:
+        interrupt(cluster, scenario.command, "SIGKILL", 5)
+        cluster.nodes.leases.alive.remove("n1")
+        cluster.sleep(SILENCE_SECONDS + 2)
+        run_remedy(cluster, *unfinished_commands(cluster))
+        assert cluster.nodes.servers["n2"].is_active
+
+
+def test_suspended_command_ends_if_another_has_taken_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def command() -> None:
+        async with track_command(Process(cluster, lambda process: None), "db", "hasys protect", "hasys unprotect db"):
+            await asyncio.sleep(10 * SILENCE_SECONDS)
+
+    monkeypatch.setattr("hasys.workflows.tracking.HEARTBEAT_SECONDS", 2 * SILENCE_SECONDS)
+    with simulated_cluster() as cluster:
+        task = cluster.loop.create_task(command())
+        cluster.sleep(1)
+        cluster.must_run("cancel", "unfinished-db")
+        cluster.sleep(2 * SILENCE_SECONDS)
+        assert isinstance(task.exception(), Superseded)
+        assert unfinished_commands(cluster) == []

@@ -1,0 +1,255 @@
+"""Run the real commands against the real API services and controllers, in virtual time and without sockets.
+
+The agents, the guards and the machines are simulated. The witness ``w`` is the leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import io
+import signal
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import aclosing, contextmanager, redirect_stderr, redirect_stdout
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from hasys.api.client import Client
+from hasys.api.client.caller_certificate_identity import ADMIN, Caller
+from hasys.api.server.call_context import CallContext, CommandWriter, service_methods
+from hasys.api.server.command_tracker import CommandTracker
+from hasys.api.server.differences_service import DifferencesService
+from hasys.api.server.maintenance_service import MaintenanceService
+from hasys.api.server.operations_service import OperationsService
+from hasys.api.server.resources_service import ResourcesService
+from hasys.api.server.status_service import StatusService
+from hasys.api.server.stream_limits import StreamLimiter
+from hasys.cli.main import app
+from hasys.config import Member
+from hasys.store.commit_and_node_metrics_cache import StoreMetrics
+from hasys.store.interfaces import EngineStatus
+from hasys.store.leader.assignment_cache import AssignmentCache
+from hasys.store.leader.cluster_status_builder import StatusBuilder
+from hasys.store.leader.controllers import Controllers
+from hasys.store.member_list_resolution import MemberRegistry
+from hasys.store.node_watches import NodeWatches
+from hasys.store.sites.generations import build_next_generation_state
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.store.watch import WatchHub
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import monitors_pb2 as mpb
+from tests.support.api.cluster import seed
+from tests.support.cli.simulated_nodes import SimulatedNodes, is_query
+from tests.support.cli.virtual_time import VirtualLoop
+from tests.support.memory_engine import MemoryEngine
+from tests.support.store.controller_harness import config
+
+MEMBERS = (
+    *(Member(f"n{number}", "Voter", (f"192.0.2.{number}",)) for number in (1, 2, 3)),
+    Member("w", "Witness", ("192.0.2.4",)),
+    Member("dr", "Observer", ("192.0.2.5",), site="busan", copies=True),
+)
+START_TIME = 1_900_000_000
+MAX_SECONDS = 400
+
+
+class Killed(BaseException):
+    """Unwinds a command whose process has died. Each later request raises it again, so no cleanup has an effect."""
+
+
+class _Engine(MemoryEngine):
+    """An engine whose members are all connected, and can be removed."""
+
+    stores, competitor, has_yielded, leading_for = MEMBERS, "", False, 60.0
+
+    def status(self) -> EngineStatus:
+        names, voters = (tuple(m.name for m in self.stores if m.is_voter or not only) for only in (False, True))
+        return replace(super().status(), voters=voters, connected=names, competitor=self.competitor)
+
+    def members(self) -> Any:
+        return self.stores
+
+    def learners(self) -> frozenset[str]:
+        return frozenset()
+
+    def live_voters(self) -> frozenset[str]:
+        return frozenset(self.status().voters)
+
+    async def remove_member(self, name: str, *, timeout: float) -> None:
+        self.stores = tuple(member for member in self.stores if member.name != name)
+
+    def yield_to_site(self) -> str:
+        self.has_yielded = True
+        return self.competitor
+
+
+class _Loop(VirtualLoop):
+    def time(self) -> float:
+        self._clock.now += 1e-9  # Rounding can leave a wait so short that it would never advance the clock.
+        return self._clock.now
+
+
+class _Metrics(StoreMetrics):
+    def get(self, node: str) -> mpb.NodeFigures:
+        return mpb.NodeFigures(addresses={m.addresses[0]: "eth0" for m in MEMBERS if m.name == node})
+
+
+class _Terminal(io.StringIO):
+    is_lost = False
+
+    def write(self, text: str) -> int:
+        written = super().write(text)
+        if self.is_lost and text:
+            raise OSError(errno.EIO, "Input/output error")
+        return written
+
+
+class Process(Client):
+    """One run of a command: its terminal, and its client, which calls the services directly."""
+
+    def __init__(self, cluster: SimulatedCluster, after_step: Callable[[Process], None]) -> None:
+        self.terminal, self.is_dead = _Terminal(), False
+        self.exit_status: object = None
+        self.steps: list[Any] = []
+        """The requests that have changed something."""
+        self._cluster, self._after_step = cluster, after_step
+
+    def send_signal(self, number: signal.Signals) -> None:
+        if callable(handler := signal.getsignal(number)):
+            handler(number, None)
+        self.is_dead |= handler == signal.SIG_DFL
+
+    async def close(self) -> None:
+        """Do nothing, because there are no connections."""
+
+    async def inventory(self, node: str, *_: Any, **__: Any) -> api.InventoryResponse:
+        addresses = [f"{member.addresses[0]}/24" for member in MEMBERS if member.name == node]
+        return api.InventoryResponse(interfaces=[api.InterfaceFacts(name="eth0", addresses=addresses)])
+
+    async def call(self, path: str, request: Any, response: Any, timeout: float, **options: Any) -> Any:
+        self._check_alive()
+        result = await self._cluster.methods[path].serve(_copy(request), CallContext(Caller(ADMIN, "admin"), None))
+        is_heartbeat = isinstance(request, api.TrackCommandRequest) and request in self.steps
+        is_check = isinstance(request, api.CreateOperationRequest) and is_query(request.spec.command)
+        result = _copy(result)
+        if options.get("changes") and not is_heartbeat and not is_check:
+            self.steps.append(request)
+            self._after_step(self)
+        await asyncio.sleep(0)
+        self._check_alive()
+        return result
+
+    async def follow(self, path: str, request: Any, *_: Any, **__: Any) -> AsyncGenerator[Any, None]:
+        stream = self._cluster.methods[path].stream(request(), CallContext(Caller(ADMIN, "admin"), None))
+        async with aclosing(stream):
+            async for response in stream:
+                self._check_alive()
+                yield _copy(response)
+
+    def _check_alive(self) -> None:
+        if self.is_dead:
+            raise Killed
+
+
+def _copy(message: Any) -> Any:
+    return type(message).FromString(message.SerializeToString())
+
+
+class SimulatedCluster:
+    """A cluster whose time passes only within :meth:`run` and :meth:`sleep`."""
+
+    def __init__(self, patch: pytest.MonkeyPatch) -> None:
+        self.patch, self.loop = patch, asyncio.get_running_loop()
+        self.machine = machine = ClusterStateMachine()
+        self.engine = engine = _Engine(machine, name="w")
+        seed(engine, machine, MEMBERS)
+        self.nodes = nodes = SimulatedNodes(machine, engine, [m.name for m in MEMBERS if m.runs_groups])
+        settings, clock = replace(config(), name="w", members=MEMBERS), self.loop.time
+        controllers = Controllers(settings, machine, engine, nodes.leases)
+        nodes.on_lease_change = controllers.wake
+        status = StatusBuilder(settings, machine, engine, nodes.leases, AssignmentCache(machine), controllers, clock)
+        writer, streams, members = (
+            CommandWriter(engine, "w"),
+            StreamLimiter(),
+            MemberRegistry(settings, machine, engine),
+        )
+        tracker = CommandTracker(machine, writer, lambda: engine.status().leader == "w")
+        services = {
+            "Resources": ResourcesService(
+                machine, WatchHub(machine), NodeWatches(machine), writer, streams, _Metrics(clock)
+            ),
+            "Operations": OperationsService(machine, writer, tracker),
+            "Status": StatusService(machine, status.fill_status_incrementally, streams),
+            "Differences": DifferencesService(machine, writer, settings.lease_secret),
+            "Maintenance": MaintenanceService(settings, machine, engine, members, writer, lambda: status.view(clock())),
+        }
+        self.methods: dict[str, Any] = {
+            m.path: m for name, item in services.items() for m in service_methods(item, name)
+        }
+        self._tasks = [asyncio.create_task(run()) for run in (controllers.run, tracker.run, nodes.run, self._move_site)]
+
+    def run(self, *arguments: str, after_step: Callable[[Process], None] = lambda process: None) -> Process:
+        """Run a command until it exits or dies. ``after_step`` is called before each change is acknowledged."""
+        process = Process(self, after_step)
+        self.patch.setattr("hasys.cli.cluster_connection.connect", lambda: process)
+        with redirect_stdout(process.terminal), redirect_stderr(process.terminal):
+            try:
+                app.main(arguments, "hasys")
+            except SystemExit as end:
+                process.exit_status = end.code
+            except (Killed, OSError):  # The last message may find no terminal.
+                process.exit_status = "died"
+        process.is_dead = True
+        return process
+
+    def must_run(self, *arguments: str) -> str:
+        process = self.run(*arguments)
+        assert process.exit_status == 0, f"hasys {' '.join(arguments)}:\n{process.terminal.getvalue()}"
+        return process.terminal.getvalue()
+
+    def sleep(self, seconds: float) -> None:
+        self.complete(asyncio.sleep(seconds))
+
+    def complete(self, coroutine: Any) -> Any:
+        """Run a coroutine on the cluster's event loop, and fail at once if a part of the cluster does."""
+        task = self.loop.create_task(coroutine)
+        first = asyncio.wait([task, *self._tasks], timeout=MAX_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+        for done in self.loop.run_until_complete(first)[0]:
+            return done.result()
+        pytest.fail(f"the command hangs; the groups are {self.machine.list('Group')}")
+
+    async def _move_site(self) -> None:
+        """Begin the next cluster generation, as the store of the successor does."""
+        while True:
+            await asyncio.sleep(1)
+            if successor := self.machine.next_generation_starter:
+                state = build_next_generation_state(self.machine, successor, "busan", (), planned=True)
+                self.engine._log.index = state.index
+                self.machine.restore(state.index, state.SerializeToString())
+                self.engine.elect("w")
+
+
+@contextmanager
+def simulated_cluster() -> Iterator[SimulatedCluster]:
+    def die(number: int) -> None:
+        raise Killed
+
+    async def create() -> SimulatedCluster:
+        return SimulatedCluster(patch)
+
+    previous = signal.signal(signal.SIGHUP, signal.SIG_DFL)  # The tests may run under nohup.
+    try:
+        with pytest.MonkeyPatch.context() as patch, asyncio.Runner(loop_factory=_Loop) as runner:
+            clock = runner.get_loop().time
+            patch.setattr("time.time", lambda: START_TIME + clock())
+            patch.setattr("time.time_ns", lambda: round((START_TIME + clock()) * 1e9))
+            patch.setattr("signal.raise_signal", die)
+            patch.setenv("HASYS_DEBUG", "1")
+            cluster = runner.run(create())
+            patch.setattr("asyncio.run", cluster.complete)
+            cluster.sleep(1)
+            yield cluster
+    finally:
+        signal.signal(signal.SIGHUP, previous)

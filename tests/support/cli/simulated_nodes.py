@@ -1,0 +1,228 @@
+"""Simulate the agents, the guards and the one service of a cluster's servers. They see only the stored objects."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+from hasys.api.schema.kinds import Ref, copy_object, ref_of, unwrap_resource
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1 import store_pb2
+from tests.support.memory_engine import MemoryEngine
+from tests.support.store.controller_harness import FakeLeases
+
+STOP_SECONDS = 2.0
+"""A stop is slower than the other steps, so a rollback that does not wait for it overtakes it."""
+BOOT_SECONDS = 5.0
+_QUERY = re.compile(
+    r"^(test|stat) |command -v|is-active|is-enabled|ip neigh|grep -rn|\.service (bind|networking)$"
+    r"|^hasys node \w+ (check|load|used|state|sockets|manager-check)\b| upgrade check"
+)
+
+
+def is_query(command: Sequence[str]) -> bool:
+    return _QUERY.search(" ".join(command)) is not None
+
+
+@dataclass
+class Server:
+    """The state of one machine. The flags describe the service as systemd runs it, without hasys."""
+
+    is_enabled: bool = False
+    is_active: bool = False
+    handback: Any = None
+    restore: str = ""
+    """The last step of a restore that was carried out."""
+    steps: dict[str, asyncio.Task[None]] = field(default_factory=dict)
+
+
+class SimulatedNodes:
+    """Start and stop the assigned groups, keep their replicas in sync, and execute operations of type Run."""
+
+    def __init__(self, machine: ClusterStateMachine, engine: MemoryEngine, names: Sequence[str]) -> None:
+        self.servers = {name: Server() for name in names}
+        self.leases = FakeLeases()
+        self.leases.alive = set(names)
+        self.on_lease_change: Callable[[], None] = lambda: None
+        self.holders: dict[str, tuple[str, int]] = {}
+        """The node and the epoch of each running group."""
+        self.starts_fail = False
+        self.restores = 0
+        self.is_on_volume = False
+        self._machine, self._engine, self._changed = machine, engine, asyncio.Event()
+        machine.subscribe(lambda index, changes: self._changed.set())
+
+    def cut_power(self, name: str) -> None:
+        """Switch a server off, and let it boot again."""
+        server = self.servers[name]
+
+        def boot() -> None:
+            server.is_active = server.is_enabled
+            self.leases.alive.add(name)
+            for operation in server.steps:
+                self._report(operation, pb.RunResult(outcome="the agent exited"))
+            self._changed.set()
+            self.on_lease_change()
+
+        server.is_active, server.restore = False, server.restore.replace("restore-prepare", "")
+        for task in server.steps.values():
+            task.cancel()
+        self.leases.alive.remove(name)
+        self._changed.set()
+        self.on_lease_change()
+        asyncio.get_running_loop().call_later(BOOT_SECONDS, boot)
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                await self._changed.wait()
+                await asyncio.sleep(0.05)
+                self._changed.clear()
+                for name in {*self.holders, *(obj.group.metadata.name for obj in self._machine.list("Group"))}:
+                    self._reconcile(name)
+                for operation in (obj.operation for obj in self._machine.list("Operation")):
+                    name, spec = operation.metadata.name, operation.spec
+                    if spec.command and operation.status.state == "Running" and spec.node in self.leases.alive:
+                        steps = self.servers[spec.node].steps
+                        steps[name] = steps.get(name) or tasks.create_task(self._execute(name, spec))
+
+    @contextmanager
+    def _editing(self, ref: Ref) -> Iterator[Any]:
+        stored = self._machine.get(ref)
+        assert stored is not None
+        obj = copy_object(stored)
+        yield getattr(obj, obj.WhichOneof("kind")).status
+        if obj != stored:
+            result = self._engine.apply_now(store_pb2.Command(mutations=[{"put_status": obj}]).SerializeToString())
+            assert (outcome := store_pb2.Outcome.FromString(result.response)).done, outcome.message
+
+    # ------------------------------------------------------------ groups
+    def _reconcile(self, name: str) -> None:
+        group = self._machine.group(name) or pb.Group()
+        assignment, held = group.status.assignment, self.holders.pop(name, None)
+        wanted = (assignment.node, assignment.epoch) if assignment.node in self.leases.alive else None
+        if held is not None and held != wanted:
+            self.leases.released[held[0]] = {**self.leases.released.get(held[0], {}), name: held[1]}
+            wanted = None
+        elif wanted is not None:
+            self.holders[name] = wanted
+        if held != wanted:
+            self.leases.holding[name] = frozenset(wanted[:1] if wanted else ())
+            self.on_lease_change()
+            self._changed.set()
+        for obj in list(self._machine.members_of(name).values()):
+            if (resource := unwrap_resource(obj)) is None or self._machine.get(ref_of(obj)) is None:
+                continue
+            if wanted and obj.WhichOneof("kind") in ("postgresql", "replicated_directory"):
+                self._promote(group, obj, *wanted)
+            with self._editing(ref_of(obj)) as status:
+                if holder := wanted or held:
+                    (status.node, status.epoch), status.observed_generation = holder, resource.metadata.generation
+                    state = "Failed" if self.starts_fail and obj.HasField("systemd_unit") else "Running"
+                    status.gone = resource.metadata.HasField("deleting")
+                    status.state = state if wanted and not status.gone else "Stopped"
+                self._describe_replicas(obj, status, wanted[0] if wanted else "")
+
+    def _promote(self, group: pb.Group, obj: pb.Object, node: str, epoch: int) -> None:
+        names = [item.name for item in group.spec.nodes]
+        with self._editing(Ref("Group", "", group.metadata.name)) as status:
+            if obj.HasField("replicated_directory"):
+                members = dict.fromkeys(names, "b1.1")
+                status.directories.CopyFrom(
+                    pb.CopySet(members=members, writer=node, epoch=epoch, begun=epoch, generation=epoch, line="a")
+                )
+            elif (record := status.copies[ref_of(obj).name]).epoch != epoch:
+                if self.servers[node].restore == "restore-commit":
+                    record.given_up, self.restores = record.line, self.restores + 1
+                for server in self.servers.values():
+                    server.restore = ""
+                partner = next(name for name in names if name != node)
+                record.MergeFrom(
+                    pb.Copies(system="1", primary=node, partner=partner, epoch=epoch, line=epoch, number=epoch)
+                )
+
+    def _describe_replicas(self, obj: pb.Object, status: pb.ResourceStatus, primary: str) -> None:
+        group = self._machine.group(ref_of(obj).group) or pb.Group()
+        for node in (item.name for item in group.spec.nodes):
+            if obj.HasField("postgresql"):
+                status.copies[node].state = "Primary" if node == primary else "InStep" if primary else "Stopped"
+            elif obj.HasField("replicated_directory"):
+                status.copies[node].state = "Writing" if node == primary else "Receiving"
+                status.copies[node].directory.life = "b1.1"
+                if group.status.directories.writer:
+                    status.copies[node].directory.notes.copies.CopyFrom(group.status.directories)
+                    status.copies[node].directory.notes.line = "a"
+
+    # ------------------------------------------------------------ operations
+    async def _execute(self, name: str, spec: pb.OperationSpec) -> None:
+        server, line = self.servers[spec.node], " ".join(spec.command)
+        result = pb.RunResult(outcome="exited", exited=True)
+        if "disable --now" in line or "service take-over" in line:
+            server.is_enabled = False
+            await asyncio.sleep(STOP_SECONDS)
+            server.is_active = False
+        if spec.command[0] == "hasys":
+            result.output = json.dumps(self._run_step(spec.node, list(spec.command[1:])))
+        else:
+            server.is_enabled |= "systemctl enable" in line
+            server.is_active |= "systemctl start" in line
+            result.exit_code = int(
+                ("is-enabled" in line and not server.is_enabled) or ("is-active" in line and not server.is_active)
+            )
+        self._report(name, result)
+
+    def _report(self, name: str, result: pb.RunResult) -> None:
+        with self._editing(Ref("Operation", "", name)) as status:
+            if status.state == "Running" and not status.run.outcome:
+                status.run.CopyFrom(result)
+
+    def _run_step(self, node: str, words: list[str]) -> object:
+        """Carry out a step of hasys, and return its reply. Steps that do not affect the service only succeed."""
+        server, reply = self.servers[node], _REPLIES.get(" ".join(words[1:3]))
+        match words:
+            case ["node", "service", "save" | "forget" as step, argument]:
+                server.handback = json.loads(argument) if step == "save" else None
+            case ["node", "service", "load", _]:
+                reply = server.handback
+            case ["node", "service", "hand-back", argument] if json.loads(argument)["holder"] == node:
+                server.is_active, server.is_enabled = True, json.loads(argument)["enable"]
+            case ["node", "volume", "check", _]:
+                reply = {"drbd": 9, "host": node, "minors": [], "ports": [], "size": 2**30}
+            case ["node", "volume", "fill", _]:
+                self.is_on_volume = True
+            case ["node", "job", *_]:
+                reply = {"is": "JobReport", "exit_status": 0}
+            case ["postgresql", "agent-request", group, name, *action]:
+                reply = self._run_database_step(server, group, name, action)
+        return reply
+
+    def _run_database_step(self, server: Server, group: str, name: str, action: list[str]) -> object:
+        if action[0].startswith("restore-"):
+            server.restore = action[0]
+            return {"is": "RecoveryResult", "backup": "full", "system_id": "1", "timeline": 1, "lsn": "0/1"}
+        if action[0] != "upgrade":
+            return {"names": ["max_connections"], "lowered": []} if action[0] == "reload" else None
+        with self._editing(Ref("Group", "", group)) as status:
+            change = status.copies[name].version_change
+            if action[1] == "switch":
+                change.MergeFrom(type(change)(cluster="17/main", previous_cluster="15/main", previous_nodes=["n2"]))
+            elif action[1] in ("rollback", "finish"):
+                change.previous_cluster = ""
+        return {"is": "StepReport"}
+
+
+_REPLIES: dict[str, object] = {
+    **{f"service {step}": {"is": "Findings"} for step in ("check", "manager-check", "hand-back")},
+    **{f"volume {step}": {} for step in ("make", "first", "may_extend", "extend")},
+    "service sockets": [],
+    "volume used": {"bytes": 1},
+    "volume fill": {"filled": True},
+    "volume state": {"role": "Primary", "disk": "UpToDate", "size": 1, "peers": []},
+    "volume grow": {"before": 1, "after": 2},
+}
