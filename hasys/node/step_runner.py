@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from hasys.api.schema.node_steps.base import (
@@ -17,6 +18,7 @@ from hasys.api.schema.node_steps.replies import (
 )
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
+from hasys.util.files import replace_file
 
 
 def serve_step(command: Sequence[str], get_handlers: Callable[[], Handlers], echo: Callable[[str], None]) -> None:
@@ -25,10 +27,15 @@ def serve_step(command: Sequence[str], get_handlers: Callable[[], Handlers], ech
         echo(run_step(command, get_handlers(), as_answer=False))
         return
     try:
-        Path(file).write_text(run_step(command, get_handlers(), as_answer=True))
+        _write_answer(file, run_step(command, get_handlers(), as_answer=True))
     except HasysError as error:
-        Path(file).write_text(Answer("", str(error)).encode())
+        _write_answer(file, Answer("", str(error)).encode())
         raise
+
+
+def _write_answer(file: str, answer: str) -> None:
+    with suppress(OSError):  # On a full disk, the exit status must still be that of the step.
+        replace_file(Path(file), answer.encode(), durable=False)
 
 
 def run_step(command: Sequence[str], handlers: Handlers, *, as_answer: bool) -> str:

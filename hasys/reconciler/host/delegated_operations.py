@@ -250,7 +250,8 @@ class CommandExecutor:
         finally:
             self._outputs.drain_pipe_to_file(file)
             output_tail = output_files.tail(file)
-            reply = (read_or_empty(reply_file).decode() or self._answer_with_output(file)) if as_answer else ""
+            is_program = as_answer and REPLY_FILE_VARIABLE not in environment
+            reply = self._answer_with_output(file) if is_program else read_or_empty(reply_file).decode()
             reply_file.unlink(missing_ok=True)
             self._outputs.remove(file)
         exited = result.code is not None

@@ -162,6 +162,21 @@ async def test_error_keeps_all_its_lines(node: Any, monkeypatch: pytest.MonkeyPa
     assert [message.code for message in iter_coded_messages(str(failure.value))] == ["test.failed"] * node.has_replies
 
 
+@pytest.mark.parametrize("node", ["current"], indirect=True)
+async def test_full_disk_loses_only_the_reply(node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.node.step_runner.replace_file", Mock(side_effect=OSError("no space")))
+    await call_step(node, "n1", service_steps.save(HANDBACK))
+    with pytest.raises(ReplyLost):
+        await call_step(node, "n1", service_steps.load("web"))
+
+
+async def test_crash_with_much_output_is_a_failure(node: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    node.noise = b"fatal error\n" * 6_000
+    monkeypatch.setattr(service_command, "read_socket_units", lambda _: sys.exit(134))
+    with pytest.raises(CallFailed, match="134: fatal error"):
+        await call_step(node, "n1", service_steps.sockets("u"))
+
+
 async def test_argument_of_another_type_is_refused(node: Any) -> None:
     with pytest.raises(CallFailed, match=pattern("volume_step.version_mismatch")):
         await call_step(node, "n1", volume_steps.unmake("v", "n1", "false"))
