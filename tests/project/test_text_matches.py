@@ -31,7 +31,7 @@ TOKENS = frozenset({
     "^# hasys (?:clients )?begin.*?^# hasys (?:clients )?ends?$|^",
     " the group {} decides ", "command file ",
     "# Required by the spec of the resource:\n",
-    "hasys leaves: ", '{"processes": true}', "it is brought up to date", "hasys: ",
+    "hasys leaves: ", '{"processes": true}', "it is brought up to date", "\nhasys: ",
 })  # fmt: skip
 """Strings with a fixed form. tests/compatibility/test_tokens.py pins those that are stored or sent."""
 FOREIGN_TEXT = frozenset({

@@ -13,12 +13,12 @@ class ExistingVolume(TypedDict, total=False):
     """Present if hasys has created the volume on this node."""
 
 
-class _Disk(ExistingVolume, total=False):
+class _Disk(TypedDict, total=False):
     disk: str
     size: int
 
 
-class HostFacts(_Disk):
+class HostFacts(ExistingVolume, _Disk):
     """A node's DRBD version, and the minors and ports that are in use."""
 
     host: str
