@@ -16,6 +16,7 @@ import { QuorumAlert } from '../components/QuorumAlert'
 import { RecentOperations } from '../components/RecentOperations'
 import { SitesPanel } from '../components/recovery/SitesPanel'
 import { ShellCommand } from '../components/ShellCommand'
+import UnfinishedCommands from '../components/UnfinishedCommands'
 import { Clusters } from '../generated/hasys/manager/v1/manager_pb'
 import { Maintenance, Status } from '../generated/hasys/v1/api_pb'
 import { useI18n } from '../i18n/format'
@@ -61,6 +62,7 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
         }
       />
       <LeaderSummary cluster={cluster} />
+      <UnfinishedCommands cluster={cluster} />
       {!unreachable && <SitesPanel cluster={cluster} />}
       {cluster.view?.policyChange && (
         <Deferred>

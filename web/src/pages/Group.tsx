@@ -23,6 +23,7 @@ import { RepairButtons } from '../components/recovery/RepairButtons'
 import { RepairPanel } from '../components/recovery/RepairPanel'
 import { ScheduledOperations } from '../components/ScheduledOperations'
 import { SilenceIndicator } from '../components/SilenceIndicator'
+import UnfinishedCommands from '../components/UnfinishedCommands'
 import type { GroupNews } from '../generated/hasys/manager/v1/manager_pb'
 import type { GroupView } from '../generated/hasys/v1/api_pb'
 import type { Event } from '../generated/hasys/v1/objects_pb'
@@ -107,6 +108,7 @@ function GroupContent({ cluster, details, view, unreachable }: GroupContentProps
         }
       />
       <QuorumAlert cluster={cluster} />
+      <UnfinishedCommands cluster={cluster} group={view.name} />
       <ScheduledOperations cluster={cluster.id} view={view} allowed={permissions.operate} />
       {view.adoption && isInHandover(view) && <AdoptionPanel adoption={view.adoption} />}
       {!isWithOtherManager(view) && (

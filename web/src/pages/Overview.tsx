@@ -34,6 +34,7 @@ const AddCluster = lazy(() =>
 )
 const BusinessGroupSelect = lazy(() => import('../components/BusinessGroupSelect'))
 const NoAccess = lazy(() => import('../components/NoAccess'))
+const UnfinishedCommands = lazy(() => import('../components/UnfinishedCommands'))
 
 /**
  * Show whether each group is healthy and would survive the next failure. There is one row for each group,
@@ -62,6 +63,13 @@ export default function Overview() {
   return (
     <div className="stack">
       <Headline counts={counts} loaded={snapshot.time > 0} />
+      {[...snapshot.clusters.values()]
+        .filter((cluster) => cluster.view?.unfinishedCommands.length)
+        .map((cluster) => (
+          <Suspense key={cluster.id}>
+            <UnfinishedCommands cluster={cluster} />
+          </Suspense>
+        ))}
       <div className="row wrap apart">
         <Counters
           label={t('overview.filter')}
