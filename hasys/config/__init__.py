@@ -273,6 +273,11 @@ class NodeConfig:
         return f"{self.cluster}-{self.name}"
 
     @property
+    def restore_remedy_file(self) -> Path:
+        """The file with the command that continues a restore which has stopped this member."""
+        return self.data_dir / "unfinished-restore"
+
+    @property
     def store_error_file(self) -> Path:
         """The file that says in one line why this node's store cannot run. It exists only while that is the case."""
         return self.run_dir / "store.trouble"

@@ -114,6 +114,9 @@ class Store:
         self.engine.on_change(self.leadership.wake)
         self.engine.on_change(self.assigned.invalidate_if_awaited_changed)
         self.engine.on_change(lambda: config.store_error_file.unlink(missing_ok=True))
+        if config.restore_remedy_file.exists():  # A file that appears later announces the stop of this process.
+            self._is_restore_unfinished = True
+            self.engine.on_change(self._end_restore)
         self._jobs = None if config.me.runs_groups else WitnessJobRunner(config, self.machine)
         self._watchdogs: dict[str, float] = {}
         self._is_successor = asyncio.Event()
@@ -175,6 +178,12 @@ class Store:
         self.leases.grantor.set_modes(record.modes, cluster_policy.pair_of(record, self.directory.members))
         self.policy_changes.wake()
         self.leadership.wake()
+
+    def _end_restore(self) -> None:
+        if self._is_restore_unfinished and self.engine.status().quorum:
+            self._is_restore_unfinished = False
+            with contextlib.suppress(OSError):
+                self.config.restore_remedy_file.unlink()
 
     def _on_lease_change(self) -> None:
         self._refresh_watchdog_timeouts()

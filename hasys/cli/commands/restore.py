@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -88,7 +89,9 @@ def restore(
         elif all_members:
             backup, config = _read_backup(files, passphrase_file), load_local_config()
             confirm = partial(_confirm_all_members, backup, yes=yes)
-            running_cluster_restore.restore_all_members(backup, config, confirm, echo, warn)
+            options = [f"--passphrase-file={passphrase_file.absolute()}"] if passphrase_file else []
+            remedy = shlex.join(["hasys", "restore", str(files[0].absolute()), *options])
+            running_cluster_restore.restore_all_members(backup, config, remedy, confirm, echo, warn)
         elif rejoin:
             cluster_restore.rejoin(load_local_config(path), echo, warn)
         elif ca_only:

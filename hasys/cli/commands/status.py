@@ -15,13 +15,14 @@ from rich.text import Text
 from hasys.api.schema.json_output import status_json
 from hasys.api.schema.unfinished_commands import describe_record
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.name_completion import GROUP, group_option, name_from_argument_or_option
 from hasys.cli.output.cluster_status_tables import render_status
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_renderables, stdout_console
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import msg
-from hasys.model.errors import HasysError, NotFound
+from hasys.model.errors import HasysError, NotFound, Unavailable
+from hasys.portable import IS_WINDOWS
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -47,7 +48,11 @@ def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> Non
     if repeat and not (watch and output == "json"):
         raise click.UsageError(msg("cli_status.repeat_needs_watch", "--repeat requires -w -o json"))
     if not watch:
-        run_with_client(lambda cluster: _print_once(cluster, group, output))
+        try:
+            run_with_client(lambda cluster: _print_once(cluster, group, output))
+        except Unavailable:
+            _report_unfinished_restore()
+            raise
     elif output == "json" or not stdout_console().is_terminal:
         run_with_client(lambda cluster: _print_status_changes(cluster, group, output, repeat=repeat))
     else:
@@ -67,6 +72,8 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
         from hasys.node.recovery.quorum_override import merge_local_guard_status
 
         await merge_local_guard_status(current, group)
+        if (restore := _report_unfinished_restore()) and output == "json":
+            current.cluster.unfinished_commands.append(restore)
     if output == "json":
         print_json(status_json(current))
         if not current.cluster.quorum:
@@ -80,6 +87,16 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
         print_renderables([render_status(current, time_formatter=make_time_formatter())])
         for text in _describe_unfinished_commands(current, group):
             echo("\n" + text)  # A remedy that was wrapped like the tables could not be pasted.
+
+
+def _report_unfinished_restore() -> pb.UnfinishedCommand | None:
+    if IS_WINDOWS:
+        return None
+    from hasys.node.recovery.unfinished_restore import describe_restore, find_restore
+
+    if record := find_restore(context_path()):
+        warn(describe_restore(record))
+    return record
 
 
 def _describe_unfinished_commands(status: api.StatusResponse, group: str) -> list[str]:

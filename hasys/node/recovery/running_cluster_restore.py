@@ -22,6 +22,7 @@ from hasys.model.node_jobs import JobReport
 from hasys.node.certificates.ca_distribution import local_context
 from hasys.node.installation import systemd_unit_installer
 from hasys.node.recovery import cluster_restore
+from hasys.node.recovery.unfinished_restore import record_restore
 from hasys.store import backup_restore, log_replacement
 from hasys.store.backup_restore import Backup
 from hasys.util import grpc_event_loop, systemd
@@ -42,6 +43,7 @@ _REASON = "hasys restore"
 def restore_all_members(
     backup: Backup,
     config: NodeConfig,
+    remedy: str,
     confirm: Callable[[Sequence[str]], None],
     on_progress: ProgressCallback,
     on_warning: ProgressCallback,
@@ -49,7 +51,8 @@ def restore_all_members(
     """Stop all members, restore the backup on this one, and wait until the others vote again.
 
     ``confirm`` receives the groups that the backup lacks, before anything is changed. The web managers that are
-    enrolled now stay enrolled. Raises ``HasysError`` or ``OSError``.
+    enrolled now stay enrolled. ``hasys status`` shows ``remedy`` while the members are stopped. Raises
+    ``HasysError`` or ``OSError``.
     """
     state = backup_restore.prepare_restored_state(backup, config)
     others, groups, managers = grpc_event_loop.run(_inspect_cluster(config, backup_restore.store_members(state)))
@@ -57,6 +60,7 @@ def restore_all_members(
     confirm([name for name in groups if name not in restored_groups])
     with _rejoin_jobs(config, others):
         on_progress(msg("restore.stopping_members", "stopping hasys on all members ..."))
+        record_restore(config, remedy)
         systemd_unit_installer.stop_service(config)
     _wait_until_stopped(others)
     with cluster_restore.plan_restore(backup, config.path.parent.parent, config.name) as plan:
@@ -76,6 +80,7 @@ def rejoin_after(
     if len(members) != len(earlier) or not members:
         raise Refused(msg("restore.members_differ", "the members have changed since the backup"))
     _wait_until_stopped(members)
+    record_restore(config, "hasys restore --rejoin")
     systemd_unit_installer.stop_service(config)
 
     def try_rejoin() -> str:

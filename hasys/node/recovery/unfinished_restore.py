@@ -1,0 +1,45 @@
+"""The local record of a ``hasys restore --all-members`` that has stopped this member.
+
+The cluster cannot keep that record, because its stores are stopped. The next store that finds a quorum removes it.
+"""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+from pathlib import Path
+
+from hasys.config import NodeConfig
+from hasys.model.coded_messages import concat, msg, program_output
+from hasys.model.errors import HasysError
+from hasys.node.membership.machine_verification import load_local_members
+from hasys.util.files import replace_file
+from hasys.v1 import objects_pb2 as pb
+
+
+def record_restore(config: NodeConfig, remedy: str) -> None:
+    """Save the command line that continues the restore on this member. Call this directly before stopping it."""
+    replace_file(config.restore_remedy_file, remedy.encode(errors="replace"))
+
+
+def find_restore(context: Path) -> pb.UnfinishedCommand | None:
+    """Return the record of this machine's member of the cluster that has these client settings."""
+    with suppress(OSError, HasysError):  # There is no record, or only root can read it.
+        context = context.expanduser().resolve()
+        cluster_dir = context.parent if context.is_dir() else context.parent.parent
+        for config in load_local_members(cluster_dir.glob("*/node.yaml")):
+            if (file := config.restore_remedy_file).exists():
+                record = pb.UnfinishedCommand(
+                    command="hasys restore", host=socket.gethostname(), remedy=file.read_text("utf-8")
+                )
+                record.since.FromSeconds(int(file.stat().st_mtime))
+                return record
+    return None
+
+
+def describe_restore(record: pb.UnfinishedCommand) -> str:
+    text = msg(
+        "unfinished_command.restore",
+        "'hasys restore --all-members' stopped this member and has not finished; if it is no longer running, run here:",
+    )
+    return concat(text, "\n  ", program_output(record.remedy))

@@ -1,0 +1,66 @@
+"""Tests for the status after ``hasys restore --all-members`` has stopped a member and died."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from hasys.config import NodeConfig
+from hasys.config.node_yaml_parser import load
+from hasys.model.errors import Unavailable
+from hasys.node.recovery import running_cluster_restore
+from hasys.store.backup_restore import restore
+from hasys.store.main import Store
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
+from tests.support.store.backups import config, make_backup
+
+__all__ = ["config"]
+
+REMEDY = "hasys restore /root/demo.backup"
+
+
+@pytest.fixture
+def member(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> NodeConfig:
+    """Return the member n1, during whose stop the command has died."""
+    config = replace(load(cluster_dir / "n1"), cluster_id="test-cluster")
+    config.data_dir.mkdir(exist_ok=True)
+    monkeypatch.setenv("HASYS_CONTEXT", str(cluster_dir / "client" / "client.yaml"))
+    monkeypatch.setattr(running_cluster_restore, "_inspect_cluster", AsyncMock(return_value=([], [], ())))
+    monkeypatch.setattr(running_cluster_restore.systemd_unit_installer, "stop_service", Mock(side_effect=SystemExit))
+    with pytest.raises(SystemExit):
+        running_cluster_restore.restore_all_members(make_backup(config), config, REMEDY, print, print, print)
+    return config
+
+
+@pytest.mark.usefixtures("member")
+def test_status_names_the_remedy_unless_the_cluster_has_a_quorum(hasys: Run, cluster: FakeCluster) -> None:
+    assert REMEDY in hasys("status").output
+    assert json.loads(hasys("status", "-o", "json").stdout)["cluster"]["unfinishedCommands"][0]["remedy"] == REMEDY
+    cluster.view.Clear()
+    cluster.view.cluster.quorum = True
+    assert REMEDY not in hasys("status").output
+    cluster.connect_error = Unavailable("no server")
+    assert REMEDY in hasys("status").output
+
+
+def test_store_removes_the_record_once_it_has_a_quorum(member: NodeConfig, config: NodeConfig) -> None:
+    async def lead() -> None:
+        engine, changed = Store(member).engine, asyncio.Event()
+        assert member.restore_remedy_file.exists()
+        engine.on_change(changed.set)
+        task = asyncio.create_task(engine.run())
+        while engine.leadership_proof() is None:
+            changed.clear()
+            await changed.wait()
+        task.cancel()
+
+    member = replace(config, data_dir=member.data_dir, lease_secret=member.lease_secret, node_secret=member.node_secret)
+    restore(member, make_backup(member))
+    asyncio.run(lead())
+    assert not member.restore_remedy_file.exists()
