@@ -16,6 +16,7 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.model.output_decoding import decode_output
 from hasys.model.task_states import EXPIRED, INTERRUPTED, RUNNING, UNFINISHED, WAITING
 from hasys.portable import files as portable_files
 from hasys.util.files import create_and_sync_file, ensure_private_directory, replace_file, sync_directory
@@ -150,5 +151,5 @@ def prune(root: Path) -> None:
 def _read_end(file: Path, limit: int) -> str:
     with suppress(FileNotFoundError), file.open("rb") as stream:
         stream.seek(max(0, stream.seek(0, os.SEEK_END) - limit))
-        return stream.read(limit).decode("utf-8", "replace")
+        return decode_output(stream.read(limit))
     return ""
