@@ -39,6 +39,7 @@ from hasys.resources.postgresql import control_data, remote_primary_queries, set
 from hasys.resources.postgresql.slots import inventory, slot
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import render_drop_in
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.postgresql import restore, upgrade
 
 
 @pytest.mark.parametrize(
@@ -139,3 +140,8 @@ def test_markers_in_other_systems_are_still_recognized() -> None:
 
 def test_drop_in_names_its_group_in_the_form_that_its_removal_recognizes() -> None:
     assert " the group web decides " in render_drop_in("web", "web.service.d/hasys.holder", "", [])
+
+
+def test_stored_names_of_unfinished_commands_are_still_recognized() -> None:
+    assert restore._REASON == "hasys postgresql restore"
+    assert upgrade._ROLLBACK_COMMAND == "hasys postgresql upgrade --rollback"

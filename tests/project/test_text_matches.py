@@ -29,7 +29,7 @@ TOKENS = frozenset({
     "# Written by hasys \\((\\w+)\\).*\\n", "# plan: ", "hasys drill ", "it drains", "not used here",
     'prefix "hasys"', "# hasys starts and stops this cluster", "# previous mode: manual\n", "hasys slots: ",
     "^# hasys (?:clients )?begin.*?^# hasys (?:clients )?ends?$|^",
-    " the group {} decides ", "command file ",
+    " the group {} decides ", "command file ", "hasys postgresql upgrade --rollback",
     "# Required by the spec of the resource:\n",
     "hasys leaves: ", '{"processes": true}', "it is brought up to date", "\nhasys: ",
 })  # fmt: skip
