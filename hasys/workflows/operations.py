@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
@@ -159,12 +159,12 @@ async def run_operation_or_raise(cluster: Client, spec: pb.OperationSpec, timeou
         raise OperationFailed(get_prose(status, "message"))
 
 
-async def wait_for_stops(cluster: Client, groups: Collection[str], timeout: float) -> None:
-    """Wait at most ``timeout`` for the stops of the groups to end. Until then, the leader refuses to start them."""
+async def wait_for_stop(cluster: Client, group: str, timeout: float) -> None:
+    """Wait at most ``timeout`` for a stop of the group to end. Until then, the leader refuses to start it."""
     async for _ in Attempts(timeout, 0.2):
-        operations = (obj.operation for obj in (await cluster.list("Operation")).objects)
+        operations = (obj.operation for obj in (await cluster.list("Operation", group)).objects)
         pending = (item.spec for item in operations if item.status.state not in _FINAL_STATES)
-        if not any(spec.type == pb.OperationSpec.Stop and spec.group in groups for spec in pending):
+        if not any(spec.type == pb.OperationSpec.Stop for spec in pending):
             return
 
 

@@ -260,10 +260,10 @@ def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
             break
 
 
-@pytest.mark.parametrize("name", ["module install", "module upgrade", "protect", "site move"])
+@pytest.mark.parametrize("name", ["module install", "module upgrade", "protect", "site move", "site yield"])
 def test_sigterm_acts_like_ctrl_c(name: str) -> None:
     with prepared(SCENARIOS[name]) as cluster:
-        process = interrupt(cluster, SCENARIOS[name].command, "SIGTERM", 2)
+        process = interrupt(cluster, SCENARIOS[name].command, "SIGTERM", 1 if name == "site yield" else 2)
         cluster.sleep(3)
         assert process.exit_status != 0
         assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])

@@ -25,7 +25,7 @@ from hasys.workflows.installation.upgrade import SITE_ADDRESS_KEY as SITE_ADDRES
 from hasys.workflows.manifests.apply import apply_manifests
 from hasys.workflows.manifests.warnings import find_warnings
 from hasys.workflows.node_calls import reachable_servers, run_on_node
-from hasys.workflows.operations import run_operation_or_raise, wait_for_stops
+from hasys.workflows.operations import run_operation_or_raise, wait_for_stop
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection.node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.protection.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
@@ -407,7 +407,7 @@ async def _stopped(cluster: Client, group: str, node: str, timeout: float) -> As
             await run_operation_or_raise(cluster, pb.OperationSpec(type=pb.OperationSpec.Stop, group=group), timeout)
             yield
         finally:
-            await finish_despite_cancellation(wait_for_stops(cluster, [group], timeout))
+            await finish_despite_cancellation(wait_for_stop(cluster, group, timeout))
             start = pb.OperationSpec(type=pb.OperationSpec.Start, group=group, node=node)
             await finish_despite_cancellation(run_operation_or_raise(cluster, start, timeout))
 

@@ -16,7 +16,7 @@ from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.util.waiting import Attempts, poll_async
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.operations import wait_for_stops
+from hasys.workflows.operations import wait_for_stop
 from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
 
 if TYPE_CHECKING:
@@ -190,7 +190,7 @@ async def _stop_groups_and_move_leadership(
                 )
             await asyncio.sleep(_POLL_SECONDS)
     except BaseException:
-        await restart_groups(cluster, stopped)
+        await restart_groups(cluster, stopped, deadline)
         raise
 
 
@@ -220,12 +220,14 @@ async def _request_site_switchover(cluster: Client, target: str, can_retry: bool
         return None
 
 
-async def restart_groups(cluster: Client, names: Sequence[str]) -> None:
-    """Restart the groups that were stopped for a site switchover or step-down that did not happen."""
-    with suppress(HasysError):
-        await wait_for_stops(cluster, names, _READY_TIMEOUT_SECONDS)
+async def restart_groups(cluster: Client, names: Sequence[str], deadline: float = 0.0) -> None:
+    """Restart the groups that were stopped for a site switchover or step-down that did not happen.
+
+    A group that is still stopping is awaited until the event loop's time ``deadline``.
+    """
     for name in names:
         with suppress(HasysError):  # A stop with a time limit then ends by itself.
+            await wait_for_stop(cluster, name, max(0.0, deadline - asyncio.get_running_loop().time()))
             await cluster.create_operation(pb.OperationSpec(type=pb.OperationSpec.Start, group=name))
 
 
@@ -266,6 +268,7 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
     """
     status = await cluster.status()
     stopping = serving_groups(status) if status.cluster.rival else []
+    deadline = asyncio.get_running_loop().time() + timeout
 
     async def wait_until_stopped() -> None:
         nonlocal status
@@ -293,7 +296,7 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
             )
         return await cluster.yield_site()  # Its error explains a refusal.
     except BaseException:
-        await restart_groups(cluster, stopping)
+        await restart_groups(cluster, stopping, deadline)
         raise
 
 
