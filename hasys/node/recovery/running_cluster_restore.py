@@ -60,8 +60,8 @@ def restore_all_members(
     confirm([name for name in groups if name not in restored_groups])
     with _rejoin_jobs(config, others):
         on_progress(msg("restore.stopping_members", "stopping hasys on all members ..."))
-        record_restore(config, remedy)
-        systemd_unit_installer.stop_service(config)
+        with record_restore(config, remedy):
+            systemd_unit_installer.stop_service(config)
     _wait_until_stopped(others)
     with cluster_restore.plan_restore(backup, config.path.parent.parent, config.name) as plan:
         cluster_restore.execute_restore(replace(plan, managers=managers), on_progress, on_warning)
@@ -80,8 +80,8 @@ def rejoin_after(
     if len(members) != len(earlier) or not members:
         raise Refused(msg("restore.members_differ", "the members have changed since the backup"))
     _wait_until_stopped(members)
-    record_restore(config, "hasys restore --rejoin")
-    systemd_unit_installer.stop_service(config)
+    with record_restore(config, "hasys restore --rejoin"):
+        systemd_unit_installer.stop_service(config)
 
     def try_rejoin() -> str:
         try:

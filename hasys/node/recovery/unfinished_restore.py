@@ -6,20 +6,30 @@ The cluster cannot keep that record, because its stores are stopped. The next st
 from __future__ import annotations
 
 import socket
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.errors import HasysError
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.util.files import replace_file
+from hasys.util.role_lock import RoleLock
 from hasys.v1 import objects_pb2 as pb
 
 
-def record_restore(config: NodeConfig, remedy: str) -> None:
-    """Save the command line that continues the restore on this member. Call this directly before stopping it."""
+@contextmanager
+def record_restore(config: NodeConfig, remedy: str) -> Iterator[None]:
+    """Save the command line that continues the restore on this member, which the block stops."""
     replace_file(config.restore_remedy_file, remedy.encode(errors="replace"))
+    try:
+        yield
+    except BaseException:
+        if RoleLock(config.run_dir, "store").is_held():  # A later loss of the quorum must not advise this backup.
+            config.restore_remedy_file.unlink(missing_ok=True)
+        raise
 
 
 def find_restore(context: Path) -> pb.UnfinishedCommand | None:
@@ -40,6 +50,8 @@ def find_restore(context: Path) -> pb.UnfinishedCommand | None:
 def describe_restore(record: pb.UnfinishedCommand) -> str:
     text = msg(
         "unfinished_command.restore",
-        "'hasys restore --all-members' stopped this member and has not finished; if it is no longer running, run here:",
+        "'hasys restore --all-members' stopped this member at {time} and has not finished; "
+        "if it is no longer running, run here:",
+        time=format_time(record.since),
     )
     return concat(text, "\n  ", program_output(record.remedy))

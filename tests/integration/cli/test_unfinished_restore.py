@@ -28,7 +28,7 @@ REMEDY = "hasys restore /root/demo.backup"
 @pytest.fixture
 def member(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> NodeConfig:
     """Return the member n1, during whose stop the command has died."""
-    config = replace(load(cluster_dir / "n1"), cluster_id="test-cluster")
+    config = replace(load(cluster_dir / "n1"), cluster_id="test-cluster", run_dir=cluster_dir)
     config.data_dir.mkdir(exist_ok=True)
     monkeypatch.setenv("HASYS_CONTEXT", str(cluster_dir / "client" / "client.yaml"))
     monkeypatch.setattr(running_cluster_restore, "_inspect_cluster", AsyncMock(return_value=([], [], ())))
@@ -47,6 +47,13 @@ def test_status_names_the_remedy_unless_the_cluster_has_a_quorum(hasys: Run, clu
     assert REMEDY not in hasys("status").output
     cluster.connect_error = Unavailable("no server")
     assert REMEDY in hasys("status").output
+
+
+def test_failed_stop_leaves_no_record(member: NodeConfig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.util.role_lock.RoleLock.is_held", lambda lock: True)
+    with pytest.raises(SystemExit):
+        running_cluster_restore.restore_all_members(make_backup(member), member, REMEDY, print, print, print)
+    assert not member.restore_remedy_file.exists()
 
 
 def test_store_removes_the_record_once_it_has_a_quorum(member: NodeConfig, config: NodeConfig) -> None:
