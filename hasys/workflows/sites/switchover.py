@@ -225,10 +225,13 @@ async def restart_groups(cluster: Client, names: Sequence[str], deadline: float 
 
     A group that is still stopping is awaited until the event loop's time ``deadline``.
     """
-    for name in names:
+
+    async def restart(name: str) -> None:
         with suppress(HasysError):  # A stop with a time limit then ends by itself.
             await wait_for_stop(cluster, name, max(0.0, deadline - asyncio.get_running_loop().time()))
             await cluster.create_operation(pb.OperationSpec(type=pb.OperationSpec.Start, group=name))
+
+    await asyncio.gather(*map(restart, names))
 
 
 async def _wait_until_running(cluster: Client, site: str, names: Sequence[str], timeout: float) -> None:
