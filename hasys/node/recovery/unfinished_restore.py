@@ -13,7 +13,7 @@ from pathlib import Path
 from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg, program_output
-from hasys.model.errors import HasysError
+from hasys.model.errors import HasysError, Refused
 from hasys.node.membership.machine_verification import load_local_members
 from hasys.util.files import replace_file
 from hasys.util.role_lock import RoleLock
@@ -26,7 +26,7 @@ def record_restore(config: NodeConfig, remedy: str) -> Iterator[None]:
     replace_file(config.restore_remedy_file, remedy.encode(errors="replace"))
     try:
         yield
-    except BaseException:
+    except Refused:  # After an interruption or a timeout, systemd completes the stop.
         if RoleLock(config.run_dir, "store").is_held():  # A later loss of the quorum must not advise this backup.
             config.restore_remedy_file.unlink(missing_ok=True)
         raise

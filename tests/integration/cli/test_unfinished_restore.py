@@ -12,7 +12,7 @@ import pytest
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.model.errors import Unavailable
+from hasys.model.errors import Refused, Unavailable
 from hasys.node.recovery import running_cluster_restore
 from hasys.store.backup_restore import restore
 from hasys.store.main import Store
@@ -51,7 +51,8 @@ def test_status_names_the_remedy_unless_the_cluster_has_a_quorum(hasys: Run, clu
 
 def test_failed_stop_leaves_no_record(member: NodeConfig, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hasys.util.role_lock.RoleLock.is_held", lambda lock: True)
-    with pytest.raises(SystemExit):
+    running_cluster_restore.systemd_unit_installer.stop_service.side_effect = Refused("denied")
+    with pytest.raises(Refused):
         running_cluster_restore.restore_all_members(make_backup(member), member, REMEDY, print, print, print)
     assert not member.restore_remedy_file.exists()
 
