@@ -183,7 +183,7 @@ class Process:
         self._activity: object = None
         self._killed: dict[int, int | None] = {}
         """The start time of each killed descendant, by its ID."""
-        self._exit_deadline = math.inf
+        self._exit_deadline: float = math.inf
 
     def __enter__(self) -> Process:
         return self

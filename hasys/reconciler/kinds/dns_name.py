@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.components import Components
@@ -14,7 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 async def wire(agent: Components) -> None:
-    agent.services[FIND_TARGET] = partial(find_dns_target, agent.cache, agent.node)
+    agent.services[FIND_TARGET] = lambda name: find_dns_target(agent.cache, agent.node, name)
 
 
 def find_dns_target(cache: ObjectCache, node: str, name: pb.DnsName) -> DnsTarget:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from ipaddress import IPv4Interface
 
 from hasys.api.schema.kinds.netbios_name import addresses_of
@@ -16,7 +15,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 async def wire(agent: Components) -> None:
-    agent.services[FIND_ADDRESS] = partial(find_netbios_address, agent.cache, agent.node)
+    agent.services[FIND_ADDRESS] = lambda name: find_netbios_address(agent.cache, agent.node, name)
 
 
 def find_netbios_address(cache: ObjectCache, node: str, name: pb.NetbiosName) -> NameAddress | None:

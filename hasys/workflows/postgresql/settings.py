@@ -93,7 +93,8 @@ async def list_settings(servers: Servers, node: str) -> list[Setting]:
     has_more = True
     while has_more:
         call = postgresql_steps.list_settings(*servers.database.key, after=settings[-1].name if settings else "")
-        page, has_more = await call_step(servers.cluster, node, call)
+        reply = await call_step(servers.cluster, node, call)
+        page, has_more = reply
         settings += page
     return settings
 

@@ -167,7 +167,7 @@ def find_holder(group: pb.Group, resources: Sequence[pb.Object]) -> str:
             )
         )
     # If the replication never started, the data is still where the administrator had it.
-    sources = (getattr(resource.spec, "first_copy", "") for resource in filter(None, map(unwrap_resource, resources)))
+    sources = (str(getattr(item.spec, "first_copy", "")) for item in filter(None, map(unwrap_resource, resources)))
     return next(filter(None, (*primaries, *sources, status.assignment.node, status.assignment.last_node, *nodes)))
 
 
