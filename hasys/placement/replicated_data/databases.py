@@ -18,8 +18,11 @@ TIMELINE_JUMP = 100
 _NO_RECORD, _NO_REPORT = ReplicaRecord(), DatabaseReplica()
 
 
-class _RecordedReplicas(ReplicatedData):
-    """What databases and volumes have in common."""
+class _RecordedReplicas:
+    """A mixin with what the adapters of databases and volumes have in common."""
+
+    group: Group
+    name: str
 
     @property
     def _stored(self) -> ReplicaRecord:
@@ -57,7 +60,7 @@ class _RecordedReplicas(ReplicatedData):
         )
 
     def explain_unprepared(self, node: str, view: ClusterView) -> str:
-        return "" if self.is_in_sync(node) else self.group.outdated_data_reason(node)
+        return self.group.outdated_data_reason(node) if self.is_recorded and node not in self.current_nodes else ""
 
     def forced_to(self, record: GroupRecord, node: str, view: ClusterView) -> GroupRecord:
         return self._put(record, self._stored.force_primary(node)) if self.explain_loss(node, view) else record
@@ -82,7 +85,7 @@ class _RecordedReplicas(ReplicatedData):
         return self._put(record, replace(entry.without_standbys(), generation=self._stored.generation + 1))
 
 
-class Database(_RecordedReplicas):
+class Database(_RecordedReplicas, ReplicatedData):
     """A PostgreSQL database."""
 
     @staticmethod
@@ -129,7 +132,7 @@ class Database(_RecordedReplicas):
         return self._put(record, replace(entry, owner=survivor, requester="", number=entry.number + jump))
 
 
-class Volume(_RecordedReplicas):
+class Volume(_RecordedReplicas, ReplicatedData):
     """A DRBD volume. With more than two nodes it has no record, and only a mount shows where the data is."""
 
     @staticmethod
