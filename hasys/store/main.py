@@ -10,6 +10,8 @@ import asyncio
 import contextlib
 import gc
 import logging
+import math
+import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 
@@ -55,9 +57,12 @@ from hasys.store.witness_jobs import WitnessJobRunner
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.certificate_validity import read_key_generation
 from hasys.util.files import replace_file
+from hasys.util.waiting import Attempts
 
 log = logging.getLogger("hasys.store")
 
+TAKEOVER_POLL_SECONDS = 2.0
+"""The interval between two checks for a scheduled site takeover."""
 HANDOVER_SECONDS = 1.0
 """How long a leader that is shutting down waits for another member to take over."""
 GC_THRESHOLD = 5_000
@@ -127,6 +132,7 @@ class Store:
 
     def components(self) -> dict[str, Callable[[], Awaitable[None]]]:
         """Return the long-running tasks, by the name used in logs and errors."""
+        can_take_over = self.config.etcd is None and self._shared_ports is None
         return {
             "consensus": self.engine.run,
             "leases": lambda: self.leases.run(self._shared_ports),
@@ -135,6 +141,7 @@ class Store:
             "policy": self.policy_changes.run,
             "leadership": lambda: self.leadership.run(lambda: self._timing.heartbeat / 2, self._on_lease_change),
             "takeover": self._raise_if_named_successor,
+            **({"site recovery": self._raise_if_takeover_scheduled} if can_take_over else {}),
             "liveness": self._report_readiness_and_liveness,
             **({"jobs": self._jobs.run} if self._jobs else {}),
         }
@@ -233,6 +240,19 @@ class Store:
         """
         await self._is_successor.wait()
         await self.engine.wait_durable()
+        self._exit_for_takeover()
+
+    async def _raise_if_takeover_scheduled(self) -> None:
+        """Raise ``TakeOverAsSite`` if ``hasys site recover`` has died before it could restart this store.
+
+        Otherwise the site would take over at some later restart, with an outdated state.
+        """
+        await self.engine.wait_durable()  # By then, the engine has carried out what was scheduled before its start.
+        async for _ in Attempts(math.inf, TAKEOVER_POLL_SECONDS):
+            if await asyncio.to_thread(os.path.exists, self.config.data_dir / generations.PENDING_FILE):
+                self._exit_for_takeover()
+
+    def _exit_for_takeover(self) -> None:
         raise TakeOverAsSite(
             msg(
                 "store_process.taking_over",

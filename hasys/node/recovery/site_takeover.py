@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -135,7 +135,8 @@ def execute_takeover(context_path: Path, config: NodeConfig, unusable_groups: se
         schedule_takeover(LogDirectory(config.data_dir), config, unusable_groups)
     holder = RoleLock(config.run_dir, "store").holder()
     if holder is not None:
-        os.kill(holder.pid, signal.SIGTERM)  # Its supervisor restarts it, and the new store takes over.
+        with suppress(ProcessLookupError):  # The store also exits by itself when it notices the takeover.
+            os.kill(holder.pid, signal.SIGTERM)  # Its supervisor restarts it, and the new store takes over.
     grpc_event_loop.run(wait_for_quorum(context_path, config, timeout))
 
 

@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,15 +17,19 @@ from hasys.model.errors import Refused
 from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
+from hasys.node.recovery import site_takeover
+from hasys.store import main
 from hasys.store.backup_restore import restore
 from hasys.store.cluster_and_node_object_updates import build_generation_gap_command
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership
+from hasys.store.log.shutdown_reasons import TakeOverAsSite
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.raft.journal import JOURNAL_FILE, load_journal
 from hasys.store.record_conversion import replica_record_of
 from hasys.store.sites import generations
 from hasys.store.state_machine import ClusterStateMachine
+from hasys.util.waiting import poll_async
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.proofs import proves
@@ -85,6 +90,34 @@ async def test_site_that_takes_over_leads_alone_with_higher_term_and_epochs(remo
         assert group is not None
         assert (group.status.assignment.node, group.status.assignment.epoch) == ("", EPOCH + 2 * RECOVERY_JUMP)
         assert replica_record_of(group.status.copies["db"]).can_serve("n1"), "the command has said what it may lack"
+
+
+@pytest.mark.anyio
+async def test_store_completes_takeover_if_site_recover_is_killed_before_it_restarts_the_store(
+    remote_config: NodeConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def explain_no_quorum() -> str:
+        return "" if store.engine.status().quorum else "no quorum"
+
+    remote_config.lease_secret.write_text("ab" * 32)
+    monkeypatch.setattr(site_takeover, "RoleLock", Mock(side_effect=InterruptedError))
+    store, stop = main.Store(remote_config), asyncio.Event()
+    async with asyncio.timeout(20):
+        serving = asyncio.create_task(main.run_components(store, stop))
+        await store.engine.wait_durable()
+        with pytest.raises(InterruptedError):
+            await asyncio.to_thread(site_takeover.execute_takeover, Path(), remote_config, set(), 0)
+        with pytest.raises(ExceptionGroup) as error:
+            await serving
+    assert error.group_contains(TakeOverAsSite)
+    await asyncio.to_thread(main.report_failure, remote_config, error.value.exceptions)
+
+    store = main.Store(remote_config)
+    async with asyncio.TaskGroup() as tasks:  # The next store finds the same file, and must not exit because of it.
+        tasks.create_task(main.run_components(store, stop))
+        await poll_async(explain_no_quorum, 20, error=Refused)
+        stop.set()
+    assert store.machine.primary_site == "busan"
 
 
 @pytest.mark.anyio
