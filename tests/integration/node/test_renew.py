@@ -7,9 +7,11 @@ import os
 import re
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import click
 import pytest
@@ -26,7 +28,7 @@ from hasys.node.installation.upgrade_restart import (
     find_installed_members,
     seconds_until_restart_slot,
 )
-from hasys.util import waiting
+from hasys.util import commands, systemd, waiting
 from hasys.util.files import exclusive_lock
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
@@ -178,11 +180,43 @@ def test_units_are_rewritten_and_each_process_restarts_separately(
     assert result.exit_code == 0, result.output
     assert {path.name: path.read_text() for path in unit_dir.iterdir()} == written
     assert waited == ["store", "guard", "agent"]
-    restarts = [f"restart hasys-demo-n1-{role}.service" for role in (*waited, "command-files")]
+    restarts = [f"restart hasys-demo-n1-{role}.service" for role in ("store", "guard", "command-files", "agent")]
     assert systemctl.calls == ["daemon-reload", "is-active --quiet hasys-demo-n1.service", *restarts]
     assert calls_during_stand_in == ["restart hasys-demo-n1-guard.service"], (
         "what runs is never without one who could end it"
     )
+
+
+@pytest.mark.parametrize("command", ["renew", "upgrade"])
+@pytest.mark.parametrize("step", range(1, 7))
+def test_killed_command_leaves_nothing_stopped_and_can_be_repeated(
+    hasys: Run, unit_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str, step: int
+) -> None:
+    """The command dies during each call of systemctl in turn. systemd completes a job that it has accepted."""
+    systemctl, run, is_fatal = FakeSystemctl(tmp_path, monkeypatch), systemd.control, True
+
+    def control(*arguments: str, **options: Any) -> commands.Result:
+        if is_fatal and len(systemctl.calls) == step:  # No cleanup has an effect.
+            raise SystemExit(137)
+        result = run(*arguments, **options)
+        if is_fatal and len(systemctl.calls) == step:
+            raise SystemExit(137)
+        return result
+
+    def not_restarted(*roles: str) -> list[str]:
+        return [role for role in roles if f"restart hasys-demo-n1-{role}.service" not in systemctl.calls]
+
+    monkeypatch.setattr(systemd, "control", control)
+    monkeypatch.setattr(RestartPreconditions, "wait", Mock())
+    monkeypatch.setattr(upgrade_restart, "verify_installation", Mock())
+    monkeypatch.setattr(upgrade_restart, "_fallback_fencing_process", nullcontext)
+    monkeypatch.setattr(upgrade_restart, "_roles_running_old_code", lambda _: not_restarted("store", "guard", "agent"))
+
+    assert hasys(command, "--unit-dir", unit_dir).exit_code == 137
+    assert {call.split()[0] for call in systemctl.calls} <= {"daemon-reload", "is-active", "restart"}
+    is_fatal = False
+    assert hasys(command, "--unit-dir", unit_dir).exit_code == 0
+    assert not_restarted("store", "guard", "agent", "command-files") == []
 
 
 def test_stopped_node_is_not_started(
@@ -332,4 +366,4 @@ def test_needed_restarts_only_processes_older_than_installed_version(
     monkeypatch.setattr(upgrade_restart.hasys, "__file__", str(tmp_path / "program/__init__.py"))
     assert json.loads(hasys(*args).stdout) == {"replaced": {"n1": ["store"]}}
     restarted = [call.removeprefix("restart hasys-demo-n1-") for call in systemctl.calls if "restart" in call]
-    assert restarted == ([] if dry else ["store.service", "command-files.service"])
+    assert restarted == ([] if dry else ["command-files.service", "store.service"])
