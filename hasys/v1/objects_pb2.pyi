@@ -6336,6 +6336,8 @@ class UnfinishedCommand(_message.Message):
         """The group exists, and is neither stopped nor being deleted."""
         GroupRunning: UnfinishedCommand._Expiry.ValueType  # 2
         """In addition, it is Running or Degraded."""
+        TimedStopsEnded: UnfinishedCommand._Expiry.ValueType  # 3
+        """No group is stopped with a time limit."""
 
     class Expiry(_Expiry, metaclass=_ExpiryEnumTypeWrapper): ...
     Never: UnfinishedCommand.Expiry.ValueType  # 0
@@ -6343,6 +6345,8 @@ class UnfinishedCommand(_message.Message):
     """The group exists, and is neither stopped nor being deleted."""
     GroupRunning: UnfinishedCommand.Expiry.ValueType  # 2
     """In addition, it is Running or Degraded."""
+    TimedStopsEnded: UnfinishedCommand.Expiry.ValueType  # 3
+    """No group is stopped with a time limit."""
 
     NAME_FIELD_NUMBER: _builtins.int
     ID_FIELD_NUMBER: _builtins.int

@@ -69,6 +69,10 @@ class TrackedCommand:
         if self.superseded is not None and owner is not None:
             owner.cancel()
 
+    def abandon(self) -> None:
+        """Send nothing more, because the log that holds the record has been given up."""
+        self._is_stored = False
+
     async def end(self) -> None:
         """Remove the record if the command is finished, and otherwise mark it as interrupted."""
         async with self._lock:

@@ -45,8 +45,6 @@ class Scenario:
     command: str
     setup: tuple[str, ...] = ()
     starts_fail: bool = False
-    timed_stop: float = 0.0
-    """The seconds after which the stopped groups start by themselves."""
 
 
 SCENARIOS = {
@@ -72,8 +70,8 @@ SCENARIOS = {
     "member include": Scenario("member include n3 db --yes", (SERVICE,)),
     "member remove": Scenario("member remove n2 --update-groups", (SERVICE,)),
     "member replace": Scenario("member replace n1 n3 --address 192.0.2.3 --ca . --out .", (SERVICE,)),
-    "site move": Scenario("site move busan --stop-time 5s --yes", (TWO_SITES,), timed_stop=35),
-    "site yield": Scenario("site yield --timeout 5s --yes", (TWO_SITES,), timed_stop=35),
+    "site move": Scenario("site move busan --stop-time 5s --yes", (TWO_SITES,)),
+    "site yield": Scenario("site yield --timeout 5s --yes", (TWO_SITES,)),
     "volume create": Scenario(CREATE_VOLUME, (SERVICE,)),
     "volume grow": Scenario("volume grow data --size 2G", (SERVICE, CREATE_VOLUME)),
 }
@@ -143,6 +141,7 @@ def workstation(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         "service": [pair, address, document("SystemdUnit", "unit", "db", unit="mariadb.service")],
         "database": [pair, address, document("PostgreSQL", "pg", "db", cluster="15/main", backup=backup)],
         "sites": [group("db", "n1", "n2", "dr"), address],
+        "second": [group("web", "n1", "n2", "dr")],
         "moved": [pair, group("new", "n1", "n2"), document("VirtualIP", "ip", "new", address=ADDRESS)],
         "client": [],
     }
@@ -197,6 +196,8 @@ def is_served(cluster: SimulatedCluster) -> bool:
 
 
 def unfinished_commands(cluster: SimulatedCluster) -> list[dict[str, Any]]:
+    if cluster.engine.has_yielded:  # The site has given up its log.
+        return []
     return json.loads(cluster.must_run("status", "-o", "json"))["cluster"]["unfinishedCommands"]
 
 
@@ -218,9 +219,9 @@ def run_remedy(cluster: SimulatedCluster, record: dict[str, Any]) -> None:
     text = cluster.must_run("status")
     assert f"'{record['command']}'" in text
     assert f"\n  {record['remedy']}\n" in text
-    program, *arguments = shlex.split(record["remedy"])
-    assert program == "hasys"
-    cluster.must_run(*arguments, *(() if arguments[0] in ("start", "apply") else ("--yes",)))
+    for program, *arguments in map(shlex.split, record["remedy"].split("; ")):
+        assert program == "hasys"
+        cluster.must_run(*arguments, *(() if arguments[0] in ("start", "apply") else ("--yes",)))
     cluster.sleep(3)
 
 
@@ -245,7 +246,7 @@ def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
     for step, request in enumerate(control.steps, 1):
         with prepared(scenario) as cluster:
             process = interrupt(cluster, scenario.command, fault, step)
-            cluster.sleep(max(SILENCE_SECONDS, scenario.timed_stop if fault != "hangup" else 0) + 3)
+            cluster.sleep(SILENCE_SECONDS + 3)
             try:
                 assert fault != "hangup" or is_served(cluster) or cluster.nodes.is_on_volume
                 for record in unfinished_commands(cluster):
@@ -263,7 +264,7 @@ def test_service_runs_or_status_names_the_remedy(name: str, fault: str) -> None:
 @pytest.mark.parametrize("name", ["module install", "module upgrade", "protect", "site move", "site yield"])
 def test_sigterm_acts_like_ctrl_c(name: str) -> None:
     with prepared(SCENARIOS[name]) as cluster:
-        process = interrupt(cluster, SCENARIOS[name].command, "SIGTERM", 1 if name == "site yield" else 2)
+        process = interrupt(cluster, SCENARIOS[name].command, "SIGTERM", 3 if name == "site move" else 2)
         cluster.sleep(3)
         assert process.exit_status != 0
         assert (is_served(cluster), unfinished_commands(cluster)) == (True, [])
@@ -286,6 +287,25 @@ def test_restore_is_no_longer_advised_once_the_group_has_run_again() -> None:
             cluster.must_run(command, "db")
             assert unfinished_commands(cluster) == []
             cluster.sleep(2)
+
+
+@pytest.mark.parametrize(
+    ("name", "step", "remedy"),
+    [("site move", 4, "hasys start db; hasys start web"), ("site yield", 3, "hasys site yield n1")],
+)
+def test_site_remedy_is_advised_until_the_last_timed_stop_has_ended(name: str, step: int, remedy: str) -> None:
+    with prepared(SCENARIOS[name]) as cluster:
+        cluster.must_run("apply", "second.yaml", "--wait")
+        interrupt(cluster, SCENARIOS[name].command, "SIGKILL", step)
+        cluster.sleep(SILENCE_SECONDS + 2)
+        for command in ("start", "stop"):
+            cluster.must_run(command, "db")
+        assert [(item["command"], item["remedy"]) for item in unfinished_commands(cluster)] == [
+            (f"hasys {name}", remedy)
+        ]
+        cluster.sleep(30)
+        assert cluster.machine.group("web").status.phase == "Running"
+        assert not cluster.machine.cluster().status.unfinished_commands
 
 
 def test_notice_appears_for_a_group_that_does_not_exist_until_it_is_cancelled() -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.placement_records import Phase
@@ -29,10 +29,22 @@ def is_obsolete(record: pb.UnfinishedCommand, group: pb.Group | None) -> bool:
     return record.expiry == record.GroupStarted or (record.expiry == record.GroupRunning and is_running)
 
 
-def records_to_show(cluster: pb.Cluster, get_group: Callable[[str], pb.Group | None]) -> Iterator[pb.UnfinishedCommand]:
+def has_expired(record: pb.UnfinishedCommand, objects: Iterable[pb.Object]) -> bool:
+    """Return whether the record's ``expiry`` has come. ``objects`` are all groups."""
+    groups = {obj.group.metadata.name: obj.group for obj in objects}
+    if record.expiry == record.TimedStopsEnded:
+        is_waiting = any(group.status.starts_at and group.status.assignment.stopped for group in groups.values())
+        return record.interrupted and not is_waiting
+    return is_obsolete(record, groups.get(record.group))
+
+
+def records_to_show(
+    cluster: pb.Cluster, list_objects: Callable[[str], Iterable[pb.Object]]
+) -> Iterator[pb.UnfinishedCommand]:
     """Yield the records for ``hasys status``."""
     for record in cluster.status.unfinished_commands:
-        if not is_obsolete(record, get_group(record.group)):
+        # Once a site move has named its successor, no remedy is accepted, and the status has a notice of its own.
+        if not (cluster.status.heir or has_expired(record, list_objects("Group"))):
             shown = pb.UnfinishedCommand()
             shown.CopyFrom(record)
             shown.undo = ""

@@ -11,7 +11,7 @@ from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.errors import Invalid, TooLarge
 from hasys.api.schema.kinds import wrap
 from hasys.api.schema.protobuf_time_conversion import now
-from hasys.api.schema.unfinished_commands import NAME_PREFIX, SILENCE_SECONDS, describe_in_progress, is_obsolete
+from hasys.api.schema.unfinished_commands import NAME_PREFIX, SILENCE_SECONDS, describe_in_progress, has_expired
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.api.server.resources_service import retry_write_on_errors
 from hasys.model import cluster_level
@@ -87,7 +87,7 @@ class CommandTracker:
             silent = [record for name, record in records.items() if time - self._heard_at[name] >= SILENCE_SECONDS]
             for record in silent:
                 record.interrupted = True
-                if is_obsolete(record, self._machine.group(record.group)):
+                if has_expired(record, self._machine.list("Group")):
                     del records[record.name]
             if silent:
                 with suppress(HasysError):  # The next check tries again.

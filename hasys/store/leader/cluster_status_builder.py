@@ -172,7 +172,7 @@ class StatusBuilder:
             rival=status.competitor,
             heir=self._machine.next_generation_starter,
             behind=max(status.generations_behind, self._machine.generations_behind),
-            unfinished_commands=records_to_show(cluster, self._machine.group) if cluster else (),
+            unfinished_commands=records_to_show(cluster, self._machine.list) if cluster else (),
         )
         if cluster is not None and cluster.spec.HasField("detection"):
             result.detection.CopyFrom(cluster.spec.detection)

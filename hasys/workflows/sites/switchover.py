@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -18,6 +18,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import wait_for_stop
 from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
+from hasys.workflows.tracking import TrackedCommand, track_command
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -79,16 +80,19 @@ async def execute_site_switchover(
     target = plan.leader
     await _sync_replicas(cluster, target.name)
     groups = [group for group in (await cluster.status()).groups if not should_stay_stopped(group)]
-    await _stop_groups_and_move_leadership(cluster, target.name, [group.name for group in groups], stop_timeout)
-    on_progress(
-        msg(
-            "site_switchover.now_primary",
-            "{site} is now the primary site; starting the groups",
-            site=target.site or FIRST_SITE_LABEL,
+    names = [group.name for group in groups]
+    # A repeated move is no remedy: it cannot bring the replicas of stopped groups in sync.
+    async with _track(cluster, names, "hasys site move", "; ".join(f"hasys start {name}" for name in names)):
+        await _stop_groups_and_move_leadership(cluster, target.name, names, stop_timeout)
+        on_progress(
+            msg(
+                "site_switchover.now_primary",
+                "{site} is now the primary site; starting the groups",
+                site=target.site or FIRST_SITE_LABEL,
+            )
         )
-    )
-    expected = [group.name for group in groups if group.name in plan.destinations or group.phase != "Blocked"]
-    await _wait_until_running(cluster, target.site, expected, timeout)
+        expected = [group.name for group in groups if group.name in plan.destinations or group.phase != "Blocked"]
+        await _wait_until_running(cluster, target.site, expected, timeout)
 
 
 def should_stay_stopped(group: api.GroupView) -> bool:
@@ -271,36 +275,50 @@ async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.Yiel
     """
     status = await cluster.status()
     stopping = serving_groups(status) if status.cluster.rival else []
-    deadline = asyncio.get_running_loop().time() + timeout
 
     async def wait_until_stopped() -> None:
         nonlocal status
         while serving_groups(status := await cluster.status()):  # noqa: ASYNC110  # There is no event to wait for.
             await asyncio.sleep(_POLL_SECONDS)
 
-    try:
-        for name in stopping:
-            spec = pb.OperationSpec(
-                type=pb.OperationSpec.Stop,
-                group=name,
-                reason=msg("site_switchover.yield_reason", "yielding to another site"),
-                lasts=duration(timeout + _AUTO_RESTART_MARGIN_SECONDS),
-            )
-            await cluster.create_operation(spec)
-        if stopping:
-            await with_timeout(
-                timeout,
-                wait_until_stopped(),
-                lambda: msg(
-                    "site_switchover.groups_not_stopped",
-                    "{names} not stopped yet",
-                    names=", ".join(serving_groups(status)),
-                ),
-            )
-        return await cluster.yield_site()  # Its error explains a refusal.
-    except BaseException:
-        await restart_groups(cluster, stopping, deadline)
-        raise
+    # Starting the groups would let both sites serve again. Without a name, the site that answers would step down.
+    site = status.cluster.home or next((node.name for node in status.nodes if not node.site), status.cluster.leader)
+    async with _track(cluster, stopping, "hasys site yield", f"hasys site yield {site}") as tracked:
+        deadline = asyncio.get_running_loop().time() + timeout
+        try:
+            for name in stopping:
+                spec = pb.OperationSpec(
+                    type=pb.OperationSpec.Stop,
+                    group=name,
+                    reason=msg("site_switchover.yield_reason", "yielding to another site"),
+                    lasts=duration(timeout + _AUTO_RESTART_MARGIN_SECONDS),
+                )
+                await cluster.create_operation(spec)
+            if stopping:
+                await with_timeout(
+                    timeout,
+                    wait_until_stopped(),
+                    lambda: msg(
+                        "site_switchover.groups_not_stopped",
+                        "{names} not stopped yet",
+                        names=", ".join(serving_groups(status)),
+                    ),
+                )
+            response = await cluster.yield_site()  # Its error explains a refusal.
+        except BaseException:
+            await restart_groups(cluster, stopping, deadline)
+            raise
+        if tracked is not None:
+            tracked.abandon()
+        return response
+
+
+def _track(
+    cluster: Client, names: Sequence[str], command: str, remedy: str
+) -> AbstractAsyncContextManager[TrackedCommand | None]:
+    """Track a command that stops the named groups with a time limit, unless there are none."""
+    expiry = pb.UnfinishedCommand.TimedStopsEnded
+    return track_command(cluster, "site.switchover", command, remedy, expiry=expiry) if names else nullcontext()
 
 
 def serving_groups(status: api.StatusResponse) -> list[str]:

@@ -39,7 +39,7 @@ class FakeLeader:
             ],
         )
 
-    async def list(self, kind: str, group: str) -> api.ListResponse:
+    async def list(self, kind: str, group: str = "") -> api.ListResponse:
         return api.ListResponse()
 
     async def create_operation(self, spec: pb.OperationSpec) -> None:

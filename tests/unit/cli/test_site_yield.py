@@ -32,7 +32,7 @@ class AlreadyYieldedSite:
             cluster=api.ClusterView(rival="dr1"), groups=[api.GroupView(name="shop", phase=phase)]
         )
 
-    async def list(self, kind: str, group: str) -> api.ListResponse:
+    async def list(self, kind: str, group: str = "") -> api.ListResponse:
         return api.ListResponse()
 
     async def create_operation(self, spec: pb.OperationSpec) -> None:
