@@ -77,30 +77,34 @@ SCENARIOS = {
 }
 WITHOUT_SCENARIO = {
     "changes nothing in the cluster": """
-        backup, cert show, check, completion, demo, describe, diff, directory status, docs, doctor, events, get,
-        history, import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs,
-        maintenance status, manager list, manager notifier list, manager notifier test, manager snapshot, member here,
-        member list, module check, module list, module new, module pack, module show, networks, new directory,
-        new mariadb, new postgresql, node inventory, ocf agents, ocf describe, policy show, postgresql backup list,
-        postgresql config show, postgresql slots, postgresql status, quarantine export, quarantine inspect,
-        quarantine list, site checklist, status, support, try, version, volume status, what-if, witness list""",
+        backup, cert show, check, completion, demo, describe, directory status, docs, doctor, events, get, history,
+        import hasys-v5, import keepalived, import pacemaker, import patroni, import safekit, logs, maintenance status,
+        manager list, manager notifier list, manager notifier test, manager snapshot, member here, member list,
+        module check, module list, module new, module pack, module show, networks, new directory, new mariadb,
+        node inventory, ocf agents, ocf describe, policy show, postgresql backup list, postgresql config show,
+        postgresql slots, postgresql status, quarantine export, quarantine inspect, quarantine list, site checklist,
+        status, support, try, version, volume status, what-if, witness list""",
     "stores one request, which the cluster carries out without the client": """
-        adopt, approve, cancel, directory compare, drain, drill, edit, failover, fence-confirm, maintenance off,
-        maintenance on, node hand-over, node restart-process, pause, policy set, policy undo, postgresql backup disable,
-        postgresql backup run, postgresql replication, replica rebuild, resolve, restart, resume, retry, run,
-        site confirm, start, stop, switchover, undrain""",
+        approve, cancel, diff, directory compare, drain, drill, edit, fence-confirm, maintenance off, maintenance on,
+        node restart-process, pause, policy set, policy undo, postgresql backup disable, postgresql backup run,
+        postgresql replication, replica rebuild, restart, resume, retry, run, site confirm, start, stop, switchover,
+        undrain""",
     "stops nothing that it would have to start again": """
-        cert fetch-ca, cert issue, cert keep, cert renew, delete, directory relabel, init, install, invite, join,
-        manager ceiling, manager install, manager invite, manager join, manager link, manager notifier install,
-        manager notifier invite, manager notifier join, manager notifier revoke, manager reset-second-factor,
-        manager revoke, member add, postgresql backup setup, postgresql config reset, postgresql config set,
-        postgresql config share, postgresql pooler, quarantine delete, uninstall, volume connect, volume remove,
-        volume resolve, volume verify, witness add, witness remove, witness restart""",
-    "restarts the store itself, so only a lab cluster can run it": "renew, restore, site recover, upgrade",
+        adopt, cert fetch-ca, cert issue, cert keep, cert renew, delete, directory relabel, failover, init, invite,
+        manager ceiling, manager invite, manager join, manager link, manager notifier invite, manager notifier join,
+        manager notifier revoke, manager reset-second-factor, manager revoke, member add, new postgresql,
+        postgresql backup setup, postgresql config reset, postgresql config set, postgresql config share,
+        postgresql pooler, quarantine delete, resolve, uninstall, volume connect, volume remove, witness remove""",
     "is a process, a front end of other commands, or one step of another command": """
         agent run, command-files, guard run, guard stand-in, health run, manager notifier run, manager run,
-        manager standby, menu, node job, node run, node service, node volume, store hold, store run, telemetry run, top,
-        witness run, witness serve""",
+        manager standby, menu, node hand-over, node job, node run, node service, node volume, store hold, store run,
+        telemetry run, top, witness run, witness serve""",
+    "leaves each restart to systemd, an agent or the shared witness, which completes it without the client": """
+        install, join, manager install, manager notifier install, volume verify, witness add, witness restart""",
+    "disconnects only a replica that is unused and already out of sync, and can be repeated": """
+        volume resolve""",
+    "restarts the store itself; see test_renew.py, test_unfinished_restore.py and test_generations.py": """
+        renew, restore, site recover, upgrade""",
 }
 
 
