@@ -13,12 +13,12 @@ from tests.support.messages import english
 
 
 def test_attached_loop_image_is_reported_with_detach_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for loop, image in (("loop7", "/srv/data/vm/in.img"), ("loop8", "/srv/database/x.img"), ("loop9", "")):
+    for loop, image in (("loop9007", "/srv/data/vm/in.img"), ("loop9008", "/srv/database/x.img"), ("loop9009", "")):
         (tmp_path / loop / "loop").mkdir(parents=True)
         (tmp_path / loop / "loop/backing_file").write_text(f"{image}\n")
     monkeypatch.setattr(non_process_holders, "BLOCK", tmp_path)
     assert list(non_process_holders.describe_loop_devices("8:16", ["/srv/data"])) == [
-        english("disk_holder.loop_device", image="in.img", name="loop7")
+        english("disk_holder.loop_device", image="in.img", name="loop9007")
     ]
 
 
