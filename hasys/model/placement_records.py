@@ -2,7 +2,7 @@
 
 The store persists them, so that a new leader starts from the same state.
 
-Records are immutable; use ``dataclasses.replace`` to change one. ``hasys/store/record_conversion.py`` maps them to
+Records are immutable; use ``dataclasses.replace`` to change one. ``hasys/conversion/records.py`` maps them to
 protobuf messages by field name, so the field names must not change.
 """
 

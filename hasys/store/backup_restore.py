@@ -23,18 +23,18 @@ from hasys.api.schema.kinds import Ref, Resource, ref_of, unwrap, unwrap_resourc
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
+from hasys.conversion.placement_input import group_of
+from hasys.conversion.records import write_record
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.placement.replicated_data import records_of
 from hasys.placement.replicated_data.base import NewGeneration
-from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, pack_snapshot
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal
-from hasys.store.record_conversion import write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

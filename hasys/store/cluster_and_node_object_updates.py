@@ -19,12 +19,12 @@ from hasys.api.schema.protobuf_time_conversion import (
 )
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec
+from hasys.conversion.records import set_fields
 from hasys.model import cluster_level
 from hasys.model.detection import detection_seconds, has_fixed_detection
 from hasys.model.timing import Timing
 from hasys.store import cluster_policy
 from hasys.store.leader.decision_writer import cluster_event
-from hasys.store.record_conversion import set_fields
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

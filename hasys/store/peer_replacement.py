@@ -17,6 +17,7 @@ from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.replacement_request import Replacement
+from hasys.conversion.records import write_record
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -27,7 +28,6 @@ from hasys.store.leader.decision_writer import cluster_event
 from hasys.store.log.file_operations import LogDirectory, replace_atomically
 from hasys.store.log.membership import Membership, StartupInfo, pack_snapshot
 from hasys.store.raft.journal import JOURNAL_FILE, Journal
-from hasys.store.record_conversion import write_record
 from hasys.store.sites import generations
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.files import sync_directory

@@ -28,6 +28,7 @@ from hasys.api.server.editor_permissions import check_editor_changes
 from hasys.api.server.forwarding import _relay_error
 from hasys.api.server.resources_service import _unknown_kind
 from hasys.cli.commands.check import find_problems
+from hasys.conversion.placement_input import resource_of
 from hasys.directories.control_protocol import Event
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
 from hasys.guard import state_file, undelivered_reports, unmount
@@ -50,7 +51,6 @@ from hasys.resources.virtual_ip.farm_driver import is_sending_probes
 from hasys.resources.volume.mounts import MountManager, UnmountResult
 from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.store.leader.cluster_status_builder import StatusBuilder
-from hasys.store.leader.placement_input_conversion import resource_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.placement.builders import make_node

@@ -16,6 +16,7 @@ PACKAGE = ROOT / "hasys"
 LONG_RUNNING_PACKAGES = (
     "api",
     "config",
+    "conversion",
     "guard",
     "lease",
     "linux",

@@ -21,7 +21,7 @@ RULES = {
             *CALLERS,
             "api/server/agent_reports.py",
             "node/support_bundle.py",
-            "store/leader/placement_input_conversion.py",
+            "conversion/placement_input.py",
             "store/state_machine.py",
         },
     ),

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, fields, replace
 
 from hasys.api.schema.post_lease_stop_time import watchdog_deadline
+from hasys.conversion.placement_input import observation_of
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
@@ -35,7 +36,6 @@ from hasys.model.timing import PROFILES, Timing
 from hasys.placement.decide import decide
 from hasys.placement.decision import DecisionStep, Event, RecordWrite
 from hasys.store.interfaces import EngineStatus, LeadershipProof
-from hasys.store.leader.placement_input_conversion import observation_of
 
 STEP_SECONDS = 0.01
 ELECTION_SECONDS = 0.5

@@ -13,6 +13,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.assignment_check import explain_not_assigned
 from hasys.config import TAKEOVER_POLICIES
+from hasys.conversion.records import group_record, in_sync_set_of, write_record
 from hasys.lease.policy_change import PolicyRecord
 from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
@@ -20,7 +21,6 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.in_sync_set import Add, Begin, Change, Drop, GiveBack, Report, Settle, apply_change
 from hasys.placement.directory_replica_eligibility import is_choice_pending, may_peer_have_diverged
-from hasys.store.record_conversion import group_record, in_sync_set_of, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb

@@ -12,12 +12,12 @@ from hasys.api.schema import field_rules
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.replica_record_updates import database_not_found
+from hasys.conversion.records import group_record, write_record
 from hasys.model import cluster_level, major_version_change
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.errors import Refused
 from hasys.model.major_version_change import Rollback, Upgrade
-from hasys.store.record_conversion import group_record, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb

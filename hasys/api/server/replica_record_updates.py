@@ -13,6 +13,7 @@ from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.assignment_check import explain_not_assigned
 from hasys.config.policy_mode import Mode
+from hasys.conversion.records import group_record, replica_record_of, write_record
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import (
@@ -28,7 +29,6 @@ from hasys.model.database_replica_record import (
     check_generation,
 )
 from hasys.model.errors import NotFound, Refused
-from hasys.store.record_conversion import group_record, replica_record_of, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb

@@ -13,6 +13,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.operations_service import validate_operation
+from hasys.conversion.placement_input import operation_of
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Unavailable
@@ -20,7 +21,6 @@ from hasys.model.placement_records import OperationState
 from hasys.placement import group_rules, node_selection, replicated_data, what_if
 from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.store.leader.max_start_duration import max_start_duration
-from hasys.store.leader.placement_input_conversion import operation_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
+from hasys.conversion.placement_input import group_of
 from hasys.directories.storage.local_replica import read_lag
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
@@ -19,7 +20,6 @@ from hasys.placement.replicated_data.base import ReplicatedData
 from hasys.placement.replicated_data.directories import Directories
 from hasys.resources.postgresql.last_replayed_commit_time import is_consistent_replica, recovery_point
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
-from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.sites.replica_selection import choose_recovery_node
 from hasys.store.state_machine import ClusterStateMachine
 

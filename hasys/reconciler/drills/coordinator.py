@@ -25,6 +25,7 @@ from anyio.abc import Process
 from hasys.api.schema.kinds import kind_name, wrap
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, event_time, seconds
+from hasys.conversion.records import replica_record_of
 from hasys.drill import agent_messages
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model import cluster_level
@@ -36,7 +37,6 @@ from hasys.reconciler.drills.backups import restore_backup
 from hasys.reconciler.replicas.interfaces import ReplicaChangedDuringFreeze
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.drill_behavior import drill_obstacle
-from hasys.store.record_conversion import replica_record_of
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2

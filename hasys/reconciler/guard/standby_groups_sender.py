@@ -12,13 +12,13 @@ from hasys.api.schema.adoption_records import adoption_phase
 from hasys.api.schema.kinds import Resource
 from hasys.api.schema.post_lease_stop_time import can_outlive_lease, unmount_deadline, watchdog_deadline
 from hasys.api.schema.protobuf_time_conversion import seconds
+from hasys.conversion.records import replica_record_of
 from hasys.guard.protocol import StandbyGroup
 from hasys.model.adoption import AdoptionPhase
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.groups.supervision import is_in_maintenance
 from hasys.reconciler.guard.connection import GuardConnection
 from hasys.reconciler.state_sender_base import ChangeSender
-from hasys.store.record_conversion import replica_record_of
 from hasys.v1 import objects_pb2 as pb
 
 

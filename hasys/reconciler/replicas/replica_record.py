@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from dataclasses import asdict
 
 from hasys.api.schema.kinds import Ref
+from hasys.conversion.records import replica_record_of
 from hasys.model.database_replica_record import Change, ReplicaRecord
 from hasys.model.errors import Refused
 from hasys.model.major_version_change import VersionChangeRequest
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.cluster.store_client import StoreClient
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore
-from hasys.store.record_conversion import replica_record_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 

@@ -14,12 +14,12 @@ from dataclasses import dataclass, replace
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config.member_conversion import member_from_proto
+from hasys.conversion.placement_input import group_of, node_of, observation_of, operation_of
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ConsensusEngine, EngineStatus
 from hasys.store.leader.lease_server import LeaseServer
-from hasys.store.leader.placement_input_conversion import group_of, node_of, observation_of, operation_of
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.transaction import FINISHED_STATES
 from hasys.v1 import monitors_pb2 as mpb

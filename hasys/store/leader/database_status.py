@@ -5,10 +5,10 @@ from __future__ import annotations
 from hasys.api.schema.postgresql_replication import max_lag_seconds
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.conversion.records import replica_record_of
 from hasys.model.cluster_view import ClusterView
 from hasys.placement import database_eligibility
 from hasys.placement.node_conditions import condition_of
-from hasys.store.record_conversion import replica_record_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 

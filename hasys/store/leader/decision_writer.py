@@ -11,12 +11,12 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.kinds import Ref, copy_object, unwrap
 from hasys.api.schema.prose_fields import clear_codes_if_too_large
 from hasys.api.schema.protobuf_time_conversion import duration, event_time
+from hasys.conversion.records import write_record
 from hasys.model import event_catalog
 from hasys.model.coded_messages import encode_codes
 from hasys.model.placement_records import FencingRecord, Record
 from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite
 from hasys.store.limits import MAX_EVENT_BYTES
-from hasys.store.record_conversion import write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

@@ -20,6 +20,7 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
+from hasys.conversion.placement_input import group_of
 from hasys.model import cluster_level
 from hasys.model.cluster_view import Group
 from hasys.model.coded_messages import msg
@@ -28,7 +29,6 @@ from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.placement.replicated_data import is_in_sync
 from hasys.placement.replicated_data.base import NewGeneration
 from hasys.store.backup_restore import advance_generation
-from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.log import file_operations as log_files
 from hasys.store.log.file_format import CorruptData, SnapshotFile
 from hasys.store.log.file_operations import LogDirectory

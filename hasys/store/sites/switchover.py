@@ -12,6 +12,7 @@ from collections.abc import Iterator
 
 from hasys.api.schema.kinds import Ref, copy_object, wrap
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.conversion.records import group_record, write_record
 from hasys.model import event_catalog
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -25,7 +26,6 @@ from hasys.placement.decision import Event
 from hasys.placement.node_conditions import condition_of
 from hasys.placement.replicated_data import data_of, is_in_sync
 from hasys.store.leader.decision_writer import build_event
-from hasys.store.record_conversion import group_record, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import store_pb2
 

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds import Resource, ref_of, unwrap_resource, wrap
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.config.member_conversion import member_from_proto
+from hasys.conversion.placement_input import group_of
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, Refused
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.placement.replicated_data import data_of
 from hasys.placement.replicated_data.base import ReplicatedData
-from hasys.store.leader.placement_input_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.node_calls import run_on_node
 

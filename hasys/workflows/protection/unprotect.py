@@ -16,11 +16,11 @@ from hasys.api.schema.group_placement import named_groups
 from hasys.api.schema.kinds import Ref, ref_of, unwrap_resource
 from hasys.api.schema.node_steps import service_steps
 from hasys.api.schema.unfinished_commands import is_obsolete
+from hasys.conversion.placement_input import group_of
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.service_protection import Handback
 from hasys.placement.replicated_data import data_of, records_of
-from hasys.store.leader.placement_input_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.installation import rollback
 from hasys.workflows.node_calls import (

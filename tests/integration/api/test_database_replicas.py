@@ -6,8 +6,8 @@ Only the node that holds the group can change which replicas may take over, and 
 import pytest
 
 from hasys.api.schema.kinds import Ref
+from hasys.conversion.placement_input import group_of as group_view
 from hasys.model.errors import Refused
-from hasys.store.leader.placement_input_conversion import group_of as group_view
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

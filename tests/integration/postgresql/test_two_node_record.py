@@ -10,6 +10,7 @@ from pathlib import Path
 import anyio
 import pytest
 
+from hasys.conversion.records import replica_record_message, replica_record_of
 from hasys.model.database_replica_record import Begin, Lead, Pair, ReplicaRecord, check_generation
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
@@ -17,7 +18,6 @@ from hasys.reconciler.cluster.store_client import WatchBatch
 from hasys.reconciler.replicas.postgresql import two_node_record_file
 from hasys.reconciler.replicas.postgresql.two_node_record_keeper import TwoNodeContext, TwoNodeRecordKeeper
 from hasys.reconciler.replicas.standalone_flag import DIRECTORIES, StandaloneFlag
-from hasys.store.record_conversion import replica_record_message, replica_record_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 

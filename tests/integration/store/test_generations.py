@@ -13,6 +13,7 @@ import pytest
 
 from hasys.api.schema import kinds
 from hasys.config import Member, NodeConfig
+from hasys.conversion.records import replica_record_of
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from hasys.model.placement_records import RECOVERY_JUMP
@@ -26,7 +27,6 @@ from hasys.store.log.membership import Membership
 from hasys.store.log.shutdown_reasons import TakeOverAsSite
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.raft.journal import JOURNAL_FILE, load_journal
-from hasys.store.record_conversion import replica_record_of
 from hasys.store.sites import generations
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.waiting import poll_async

@@ -13,6 +13,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.config import NodeConfig
+from hasys.conversion.records import replica_record_of
 from hasys.model.cluster_level import ROUTINE_OPERATIONS
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
@@ -28,7 +29,6 @@ from hasys.store.backup_restore import (
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log_replacement import read_local_log, replace_log
 from hasys.store.raft.engine import RaftEngine
-from hasys.store.record_conversion import replica_record_of
 from hasys.store.sites.generations import replay_log
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb

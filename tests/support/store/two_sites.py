@@ -9,13 +9,13 @@ from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.conversion.placement_input import group_of
+from hasys.conversion.records import group_record, replica_metadata_message, write_record
 from hasys.model.cluster_view import ClusterView, Operation
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.store.leader.placement_input_conversion import group_of
-from hasys.store.record_conversion import group_record, replica_metadata_message, write_record
 from hasys.store.sites.generations import build_next_generation_state
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb

@@ -29,7 +29,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.
         "node/doctor/bgp.py", "reconciler/network/connection_holds.py", "reconciler/connection_sync/service.py",
         "resources/spec_defaults.py", "store/indexed_objects.py",
-        "store/leader/cluster_status_builder.py", "store/leader/placement_input_conversion.py", "store/transaction.py",
+        "store/leader/cluster_status_builder.py", "conversion/placement_input.py", "store/transaction.py",
         # Farms, monitors, sites and three other kinds refer to addresses.
         "api/schema/farm_expansion.py", "api/server/local_status_without_quorum.py",
         "reconciler/network/farm_lookup.py", "api/schema/monitor_validation.py",
@@ -70,7 +70,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/monitor_validation.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
         "monitors/agent_state_for_checks.py", "node/doctor/", "reconciler/monitoring/standby_readiness.py",
         "reconciler/groups/teardown.py", "reconciler/guard/standby_groups_sender.py",
-        "store/leader/placement_input_conversion.py",
+        "conversion/placement_input.py",
         "workflows/volumes/", "workflows/replica_rebuild.py",
         "node/volumes/", "reconciler/monitoring/volume_metrics.py",
         "cli/commands/protect/proposal.py", "workflows/protection/unprotect.py",
@@ -88,7 +88,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "reconciler/drills/coordinator.py", "reconciler/replicas/",
         "store/leader/cluster_status_builder.py", "workflows/membership/node_preparation.py",
         "workflows/replica_rebuild.py", "store/cluster_policy.py",
-        "store/leader/placement_input_conversion.py",
+        "conversion/placement_input.py",
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "workflows/installation/rollback.py", "workflows/installation/upgrade.py",
     ),
@@ -98,7 +98,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "directories/", "reconciler/host/package_upgrades.py",
         "node/doctor/", "reconciler/drills/coordinator.py", "reconciler/replicas/",
         "store/leader/directory_replica_status.py", "store/leader/cluster_status_builder.py",
-        "store/leader/placement_input_conversion.py",
+        "conversion/placement_input.py",
         "placement/replicated_data/directories.py", "workflows/replica_rebuild.py",
         "cli/commands/protect/proposal.py", "workflows/protection/protect.py", "workflows/protection/unprotect.py",
         "cli/commands/module/plan_summary.py", "workflows/installation/upgrade.py",
@@ -152,7 +152,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "resources/ocf_promotable/", "reconciler/replicas/ocf_promotable.py",
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/promotion_updates.py",
         "store/leader/cluster_status_builder.py",
-        "store/leader/placement_input_conversion.py", "cli/output/lost_node_state_masking.py",
+        "conversion/placement_input.py", "cli/output/lost_node_state_masking.py",
     ),
 }  # fmt: skip
 """For each kind, the prefixes of the other paths that may name it, because they implement one feature."""

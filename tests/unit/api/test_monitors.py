@@ -12,10 +12,10 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.agent_reports import plan_report_mutations
+from hasys.conversion.placement_input import group_of
 from hasys.model.errors import Refused
 from hasys.model.monitor_failures import MonitorAction
 from hasys.store.commit_and_node_metrics_cache import MAX_AGE_SECONDS, StoreMetrics
-from hasys.store.leader.placement_input_conversion import group_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -7,13 +7,13 @@ from dataclasses import dataclass, replace
 
 import pytest
 
+from hasys.conversion.placement_input import observation_of
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.grantor import Grantor
 from hasys.lease.heartbeat_alignment import aligned_period
 from hasys.lease.wire import DatagramRefused, Grant, GuardHealth, KeepAlive
 from hasys.model.timing import LEGACY_PROFILES, PROFILES, RHO, add_clock_drift_margin
 from hasys.store.interfaces import LeadershipProof
-from hasys.store.leader.placement_input_conversion import observation_of
 from tests.proofs import proves
 
 TIMING = LEGACY_PROFILES["default"]

@@ -10,6 +10,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.api.schema.kinds import Ref
+from hasys.conversion.placement_input import group_of
 from hasys.model.cluster_view import (
     Candidate,
     DirectoryReplica,
@@ -21,7 +22,6 @@ from hasys.model.in_sync_set import SITE_GENERATION_STEP, CopySet, ReplicaMetada
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import directory_replica_eligibility, what_if
-from hasys.store.leader.placement_input_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import english, has_message

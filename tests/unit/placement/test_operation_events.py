@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.conversion.placement_input import operation_of
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Operation, OperationType
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
 from hasys.store.leader.decision_writer import build_event
-from hasys.store.leader.placement_input_conversion import operation_of
 from hasys.v1 import objects_pb2 as pb
 from tests.support.placement.builders import make_node
 from tests.support.placement.decisions import decide

@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
+from hasys.conversion.records import in_sync_set_message
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import SUPERSEDE_GENERATION_STEP, Begin, CopySet, Drop, ReplicaMetadata
 from hasys.reconciler.replicas.directory.store_requests import PEER_REPORT_SECONDS, StoreRequestHandler
-from hasys.store.record_conversion import in_sync_set_message
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import has_message

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema.kinds import Ref, copy_object, unwrap
+from hasys.conversion.placement_input import group_of
 from hasys.model.cluster_view import ClusterView, Node, NodeObservation
 from hasys.model.farm_bucket_sets import ALL_BUCKETS, to_hex
 from hasys.model.timing import LEGACY_PROFILES
 from hasys.placement.farms import explain_no_clients
 from hasys.store.leader.farm_instance_controller import FarmReconciler
-from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

@@ -7,10 +7,10 @@ import pytest
 from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.agent_reports import plan_report_mutations
+from hasys.conversion.placement_input import fencing_of, operation_of
 from hasys.model.placement_records import FencingRecord, OperationState
 from hasys.placement.decision import Change, FenceRequest, RecordWrite
 from hasys.store.leader.decision_writer import build_command
-from hasys.store.leader.placement_input_conversion import fencing_of, operation_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation

@@ -9,6 +9,7 @@ import pytest
 
 from hasys.config import NodeConfig
 from hasys.config.replacement_request import Replacement
+from hasys.conversion.records import group_record, write_record
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import Begin, CopySet, Report, apply_change, apply_change_without_store
 from hasys.model.placement_records import Assignment, GroupRecord
@@ -16,7 +17,6 @@ from hasys.model.two_node_replica_record import LocalRecord, does_copy_prevail
 from hasys.store import peer_replacement
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, load_journal
-from hasys.store.record_conversion import group_record, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema.kinds import Ref
+from hasys.conversion.placement_input import group_of, observation_of
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.wire import GuardHealth
 from hasys.model.cluster_view import FailoverLimit
-from hasys.store.leader.placement_input_conversion import group_of, observation_of
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

@@ -11,11 +11,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 import pytest
 
 from hasys.api.schema.protobuf_time_conversion import event_time
-from hasys.model.in_sync_set import CopySet, ReplicaMetadata
-from hasys.model.placement_records import FencingRecord, GroupRecord, NodeRecord, OperationRecord, Record
-from hasys.placement.decision import Change, RecordWrite
-from hasys.store.leader.decision_writer import build_command
-from hasys.store.record_conversion import (
+from hasys.conversion.records import (
     fencing_record,
     group_record,
     node_record,
@@ -24,6 +20,10 @@ from hasys.store.record_conversion import (
     replica_metadata_of,
     write_record,
 )
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.model.placement_records import FencingRecord, GroupRecord, NodeRecord, OperationRecord, Record
+from hasys.placement.decision import Change, RecordWrite
+from hasys.store.leader.decision_writer import build_command
 from hasys.v1 import objects_pb2 as pb
 from tests.support.store.builders import GROUP, CommandLog, group
 

@@ -11,6 +11,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.config import TAKEOVER_POLICIES
+from hasys.conversion.records import in_sync_set_message, replica_metadata_message
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import PeerStatus, Role, Settings, State
 from hasys.model import cluster_level
@@ -25,7 +26,6 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.postgresql.interfaces import ReplicaState as DatabaseState
 from hasys.resources.postgresql.interfaces import ReplicaStatus as DatabaseStatus
-from hasys.store.record_conversion import in_sync_set_message, replica_metadata_message
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 

@@ -14,6 +14,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.conversion.records import in_sync_set_of, replica_metadata_of
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
 from hasys.directories.storage.local_replica import marker_file
@@ -35,7 +36,6 @@ from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.replicas import standalone_flag
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
-from hasys.store.record_conversion import in_sync_set_of, replica_metadata_of
 from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb

@@ -19,6 +19,7 @@ from anyio import to_thread
 from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.conversion.records import in_sync_set_of
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, Settings, State
 from hasys.directories.fuse import mount
@@ -43,7 +44,6 @@ from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql.interfaces import ReplicaStatus
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX
 from hasys.resources.replicated_directory import mount_points
-from hasys.store.record_conversion import in_sync_set_of
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from google.protobuf import json_format
 
+from hasys.conversion.records import replica_record_message, replica_record_of
 from hasys.model.two_node_replica_record import LocalRecord
-from hasys.store.record_conversion import replica_record_message, replica_record_of
 from hasys.util.files import replace_file
 from hasys.v1 import objects_pb2 as pb
 

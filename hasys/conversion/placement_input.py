@@ -13,6 +13,14 @@ from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_re
 from hasys.api.schema.promotion import promotion_record_of
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.api.schema.virtual_ip_interfaces import monitored_interface_on
+from hasys.conversion import preconditions
+from hasys.conversion.records import (
+    fencing_record,
+    group_record,
+    node_record,
+    operation_record,
+    replica_metadata_of,
+)
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
@@ -23,14 +31,6 @@ from hasys.model.log_format import escape_to_one_line
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceLossPolicy
 from hasys.model.placement_records import ResourceState
-from hasys.store.leader import group_move_precondition_check
-from hasys.store.record_conversion import (
-    fencing_record,
-    group_record,
-    node_record,
-    operation_record,
-    replica_metadata_of,
-)
 from hasys.v1 import objects_pb2 as pb
 
 RUN_TIMEOUT_SECONDS = 60.0
@@ -111,7 +111,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         resources=tuple(resource_of(ref, obj) for ref, obj in sorted(members.items()) if ref.kind in RESOURCE_KINDS),
         has_address=any(ref.kind == "VirtualIP" for ref in members),
         findings=tuple(finding for _, obj in sorted(members.items()) for finding in monitor_failures_of(obj)),
-        unmet_preconditions=group_move_precondition_check.unmet_preconditions(group, members),
+        unmet_preconditions=preconditions.unmet_preconditions(group, members),
         record=group_record(group.status),
         forgotten=frozenset(name for name in group.status.copies if _is_orphaned_record(group, name, members)),
         replicas={
