@@ -7,21 +7,28 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
 import anyio
+from anyio import to_thread
 
 from hasys.api.schema.node_steps.base import (
     CheckFailed,
 )
-from hasys.model.coded_messages import msg
+from hasys.directories.storage.replica_reset import reset_replica
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
+from hasys.model.replica_rebuild import no_other_primary_message
+from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
-from hasys.reconciler.replicas.directory.rebuild import rebuild_replica
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
 from hasys.reconciler.replicas.interfaces import ReplicaManager
+from hasys.reconciler.replicas.sites import find_async_nodes
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaStatus
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
+
+REBUILD_POLL_SECONDS = 0.2
+"""The interval between checks whether the resync has ended."""
 
 
 class DirectoryReplicaManager(ReplicaManager):
@@ -114,9 +121,36 @@ class DirectoryReplicaManager(ReplicaManager):
         return group in self._workers
 
     async def rebuild_replica(self, group: str) -> None:
-        """Resync a secondary replica from the start, and return when it is complete. Raises ``HasysError``."""
-        worker = self._workers[group]
-        await rebuild_replica(self._context, worker, lambda: self._workers.get(group) is worker)
+        """Resync a secondary replica from the start, and return when it is complete. Raises ``HasysError``.
+
+        The resync continues if the caller is cancelled.
+        """
+        context, worker = self._context, self._workers[group]
+        node, stored = context.local.node, context.cache.groups.get(group)
+        primary = stored.status.directories.writer if stored is not None else ""
+        if (
+            not worker.is_secondary
+            or stored is None
+            or primary in ("", node)
+            or stored.status.assignment.node != primary
+        ):
+            raise Refused(no_other_primary_message(group, node))
+        settings = message_conversion.build_worker_settings(context.local, context.cache, group, worker.directories())
+        try:
+            with anyio.CancelScope(shield=True):
+                async with worker.hold_stopped():
+                    await to_thread.run_sync(reset_replica, settings, context.local.run_dir)
+        except OSError as e:
+            raise Refused(concat(settings.directories[0].path, ": ", e.strerror)) from None
+        finally:
+            if self._workers.get(group) is worker:
+                worker.ensure_running()
+        while not _is_complete(context, worker):
+            if self._workers.get(group) is not worker or not worker.is_secondary:
+                raise Refused(msg("replica_rebuild.interrupted", "the group moved to this node or was removed"))
+            if worker.error and (worker.state is None or not worker.state.life):
+                raise Refused(worker.error)
+            await anyio.sleep(REBUILD_POLL_SECONDS)
 
     def freeze_replica(self, group: str) -> AbstractAsyncContextManager[float]:
         """Return a context that freezes the replica of a group. See :meth:`WorkerSupervisor.freeze_replica`."""
@@ -148,3 +182,13 @@ class DirectoryReplicaManager(ReplicaManager):
                 await anyio.sleep(RETRY_SECONDS)
             else:
                 return
+
+
+def _is_complete(context: DirectoryContext, worker: WorkerSupervisor) -> bool:
+    """Return whether the replica is in sync or, at another site, consistent again."""
+    state, group = worker.state, context.cache.groups.get(worker.group)
+    if state is None or state.notes is None or state.notes.joining or not state.notes.line or group is None:
+        return False
+    primary = group.status.directories.writer
+    is_remote = primary in find_async_nodes(context.local.node, context.cache, worker.group)
+    return is_remote or group.status.directories.members.get(context.local.node) == state.life
