@@ -27,8 +27,7 @@ from hasys.cli.output_translation import warn
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import NotFound, Refused, Unreached
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.manifests.apply import apply_manifests, delete_objects, fetch_stored_objects
-from hasys.workflows.manifests.conditional_apply import apply_if_unchanged
+from hasys.workflows.manifests.apply import apply_if_unchanged, apply_manifests, delete_objects, fetch_stored_objects
 from hasys.workflows.manifests.ocf_check import check_ocf_resources
 from hasys.workflows.manifests.program_check import find_missing_programs
 from hasys.workflows.manifests.warnings import check_node_fencing, find_warnings

@@ -17,6 +17,7 @@ from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
 from hasys.util.waiting import Attempts, timed_out
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.installation.preflight import supports_new_features
 from hasys.workflows.membership import node_preparation
 from hasys.workflows.membership.group_nodes import (
     GroupObjects,
@@ -28,7 +29,6 @@ from hasys.workflows.membership.group_nodes import (
     node_names,
 )
 from hasys.workflows.membership.members import DirectoryFactory, add_member, drain_node, remove_from_groups
-from hasys.workflows.membership.new_node_comparison import describe_breaking_differences
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection
 
@@ -42,6 +42,10 @@ PRIORITY_STEP = 10
 _VOTING_STATES = ("Follower", "Leader")
 _RUNNING_NODE_STATES = ("Ready", "Drained")
 _REPEAT = msg("member_workflow.repeat_to_continue", "run the same command again to continue")
+
+REPORT_TIMEOUT_SECONDS = 30.0
+"""The time to wait for a new node's first report of its facts. The status shows the result of a later one."""
+REPORT_POLL_SECONDS = 1.0
 
 
 async def replace_member(
@@ -319,7 +323,7 @@ async def _hand_over(
     await _wait_for_replicas(client, name, groups, timeout, on_progress)
 
     async def explain_differences() -> str:
-        if not (differences := await describe_breaking_differences(client, name, groups)):
+        if not (differences := await _describe_breaking_differences(client, name, groups)):
             return ""
         return msg(
             "member_workflow.successor_differs",
@@ -336,7 +340,7 @@ async def _hand_over(
 async def _warn_about_differences(
     client: Client, node: str, groups: Sequence[str], on_warning: ProgressCallback
 ) -> None:
-    for difference in await describe_breaking_differences(client, node, groups):
+    for difference in await _describe_breaking_differences(client, node, groups):
         on_warning(msg("cli_member.warning", "warning: {message}", message=difference))
 
 
@@ -421,3 +425,32 @@ def _find_obstacles(objects: GroupObjects, view: api.GroupView, node: str, is_re
                 name=name,
                 node=node,
             ) + (concat(" (", faults[name], ")") if faults.get(name) else "")
+
+
+async def _describe_breaking_differences(client: Client, node: str, groups: Sequence[str]) -> list[str]:
+    """Return a message for each group in which the node has breaking differences that are not accepted."""
+    if not groups or not await supports_new_features(client):
+        return []
+    pending = groups
+    async for _ in Attempts(REPORT_TIMEOUT_SECONDS, REPORT_POLL_SECONDS):
+        while pending and not await _is_report_pending(client, pending[0], node):
+            pending = pending[1:]
+        if not pending:
+            break
+    return [
+        msg(
+            "member_workflow.node_differs",
+            "{group} may not work on {node}: {summary}; see 'hasys diff {group}'",
+            group=view.name,
+            node=node,
+            summary=restore_codes(view.differences[node], view.codes),
+        )
+        for view in (await client.status()).groups
+        if view.name in groups and node in view.differences
+    ]
+
+
+async def _is_report_pending(client: Client, group: str, node: str) -> bool:
+    response = await client.differences(group)
+    # No node reports on a group that runs no program.
+    return node in response.unreported and response.compared > 0
