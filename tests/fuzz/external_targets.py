@@ -28,7 +28,7 @@ from hasys.model import mount_table
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import file_triggered_operation_runner
 from hasys.node.creation.init_validation import parse_member
-from hasys.node.telemetry.endpoint import MetricsEndpoint
+from hasys.node.telemetry.main import MetricsEndpoint
 from hasys.reconciler.guard.report_forwarder import note_to_event
 from hasys.resources import fence_agent
 from hasys.util.http_server import MAX_REQUEST_BYTES

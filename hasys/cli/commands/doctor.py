@@ -32,13 +32,15 @@ from hasys.node.doctor.fence_devices import check_fence_devices
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
 from hasys.node.doctor.keepalived import check_keepalived_adoptions
-from hasys.node.doctor.network_managers import check_network_managers
+from hasys.node.doctor.network_configuration import (
+    check_network_managers,
+    check_saved_rulesets,
+    check_saved_virtual_ips,
+)
 from hasys.node.doctor.ocf import check_ocf_resources
 from hasys.node.doctor.policy_change import check_policy_change
 from hasys.node.doctor.replication_port_lookup import replication_ports
 from hasys.node.doctor.router import check_configured_router
-from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
-from hasys.node.doctor.saved_virtual_ips import check_saved_virtual_ips
 from hasys.node.doctor.selinux import check_selinux
 from hasys.node.doctor.shared_witness import check_shared_witness
 from hasys.node.doctor.short_lease import check_short_lease

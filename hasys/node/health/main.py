@@ -12,8 +12,7 @@ from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.log_format import log_to_stderr
-from hasys.node.health.group_health import unhealthy_reason
-from hasys.node.health.permits import PermitCache
+from hasys.node.health.group_health import PermitCache, unhealthy_reason
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.http_server import HttpResponse, HttpServer
 from hasys.v1 import api_pb2 as api

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from hasys.linux.procfs import read_value, started_at
 from hasys.model.errors import HasysError
-from hasys.node.health.permits import PermitCache
+from hasys.node.health.group_health import PermitCache
 from hasys.resources.postgresql.handover.state import read_handover
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.patroni_checks import EndpointSettings, ServerHealth, passes_check

@@ -8,12 +8,14 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+from hasys.directories.storage.metadata_removal import remove_metadata
 from hasys.directories.storage.standby_read_only_mount import is_write_protected
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.manager_protection import MANAGER_UNIT
 from hasys.model.service_protection import Findings, Handback
 from hasys.model.unit_status import UnitStatus
+from hasys.node.config_discovery import load_local_config
 from hasys.node.protection import manager_steps, takeover
 from hasys.node.protection.programs import show_unit, systemctl
 from hasys.resources.postgresql import distribution_unit
@@ -141,3 +143,12 @@ def _wait_for_release(name: str, is_managed: Callable[[], bool]) -> None:
     """Wait for the agent, which releases replicas after the group is gone and does not report when it has finished."""
     if not wait_until(lambda: not is_managed(), RELEASE_TIMEOUT_SECONDS, 0.1):
         raise Refused(msg("unprotect.not_released", "the agent has not released {name}; see 'hasys logs'", name=name))
+
+
+def remove_metadata_of(handback: Handback) -> None:
+    """Wait until the agent has released the directories, and remove their metadata. Raises :class:`Refused`."""
+    wait_until(lambda: not any(map(is_write_protected, handback.directories)), RELEASE_TIMEOUT_SECONDS)
+    try:
+        remove_metadata(load_local_config().data_dir, handback.group, handback.directories)
+    except OSError as e:
+        raise Refused(f"{e.filename}: {e.strerror}" if e.filename else str(e)) from None

@@ -14,8 +14,7 @@ from hasys.config import NodeConfig
 from hasys.manager.protection.settings import load_protection
 from hasys.model.service_protection import Findings, Handback, Prerequisites
 from hasys.node.protection import manager_steps
-from hasys.node.protection.handback import hand_back
-from hasys.node.protection.metadata_removal import remove_metadata_of
+from hasys.node.protection.handback import hand_back, remove_metadata_of
 from hasys.node.protection.obstacles import check_other_writers
 from hasys.node.protection.packages import open_package_database
 from hasys.node.protection.prerequisites import check_prerequisites

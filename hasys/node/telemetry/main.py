@@ -13,7 +13,7 @@ import os
 import signal
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from hasys import __version__
 from hasys.api.client import Client, from_node_config
@@ -23,10 +23,11 @@ from hasys.linux.sd_notify import Notifier
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.model.log_format import log_to_stderr
-from hasys.node.telemetry.endpoint import MetricsEndpoint, PageRenderer
 from hasys.node.telemetry.exporter import Exporter, create_otlp_reader, create_prometheus_reader, create_span_exporter
 from hasys.node.telemetry.traces import STEP_NAMES
+from hasys.util import http_server
 from hasys.util.cancellation import run_until_cancelled
+from hasys.util.http_server import HttpResponse
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -46,6 +47,21 @@ _MOVE_CANCELLED = ("GroupUnassigned", "GroupStopped", "GroupDeleted")
 """The event reasons after which no move of the group is in progress."""
 MAX_EVENTS = 10_000
 """Number of recent events from which timelines are built."""
+
+PageRenderer = Callable[[], Awaitable[bytes]]
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+
+class MetricsEndpoint(http_server.HttpServer):
+    """Serves the output of ``render`` as /metrics on one address."""
+
+    def __init__(self, render: PageRenderer, address: str, port: int) -> None:
+        async def handle(path: str) -> HttpResponse:
+            if path != "/metrics":
+                return HttpResponse(404, b"not found; this server provides only /metrics\n")
+            return HttpResponse(200, await render(), CONTENT_TYPE)
+
+        super().__init__(handle, address, port, "metrics")
 
 
 class TelemetryCollector:

@@ -6,7 +6,7 @@ import shlex
 import subprocess
 from pathlib import Path
 
-from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
+from hasys.node.doctor.network_configuration import check_saved_rulesets
 
 ADMIN_TABLE = "table inet filter {\n\tchain input {\n\t\ttcp dport 23 drop\n\t}\n}\n"
 FILTER_TABLE = "table netdev hasys_shop_n1 {\n\tset held {\n\t\ttype mark\n\t}\n}\n"

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.node.doctor.saved_virtual_ips import find_saved
+from hasys.node.doctor.network_configuration import find_saved
 
 VIRTUAL_IPS = {"192.0.2.100", "2001:db8::100"}
 KEYFILE = "NetworkManager/system-connections/lan.nmconnection"

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from hasys.node.health import permits
+from hasys.node.health import group_health
 from hasys.node.health.main import HealthChecker
 from hasys.util.http_server import HttpServer
 from hasys.v1 import api_pb2 as api
@@ -45,8 +45,8 @@ async def health_server(directory: Path, guard: FakeGuard) -> AsyncIterator[tupl
 async def test_endpoint_returns_200_and_503_as_soon_as_guard_withdraws_permit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(permits, "GUARD_CACHE_SECONDS", 0.0)
-    monkeypatch.setattr(permits, "GUARD_TIMEOUT_SECONDS", LIMIT_SECONDS)
+    monkeypatch.setattr(group_health, "GUARD_CACHE_SECONDS", 0.0)
+    monkeypatch.setattr(group_health, "GUARD_TIMEOUT_SECONDS", LIMIT_SECONDS)
     guard = FakeGuard()
     async with health_server(tmp_path, guard) as (_, port):
         assert await http_request(port, "GET /healthz/web HTTP/1.1") == (200, "web serves on n1\n")
@@ -56,7 +56,7 @@ async def test_endpoint_returns_200_and_503_as_soon_as_guard_withdraws_permit(
         assert await http_request(port, "GET /healthz/web HTTP/1.1") == (503, body)
         assert await http_request(port, "HEAD /healthz/web HTTP/1.1") == (503, "")
         guard.permitted, guard.unresponsive = True, True
-        monkeypatch.setattr(permits, "GUARD_TIMEOUT_SECONDS", 0.1)
+        monkeypatch.setattr(group_health, "GUARD_TIMEOUT_SECONDS", 0.1)
         assert await http_request(port, "GET /healthz/web HTTP/1.1") == (
             503,
             "web does not serve on n1: the guard does not respond\n",

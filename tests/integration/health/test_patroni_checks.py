@@ -13,7 +13,7 @@ from typing import Any
 import anyio
 import pytest
 
-from hasys.node.health import patroni_checks, permits
+from hasys.node.health import group_health, patroni_checks
 from hasys.node.health.patroni_checks import CheckResponder, Endpoint
 from hasys.resources.postgresql.handover.state import Handover, write_handover
 from hasys.resources.postgresql.patroni_checks import EndpointSettings, ServerHealth, passes_check
@@ -78,8 +78,8 @@ async def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
 
     monkeypatch.setattr(Session, "query", query)
     monkeypatch.setattr(CheckResponder, "_find_ready_postmaster", lambda self: (rig.postmaster, 0))
-    monkeypatch.setattr(permits, "GUARD_CACHE_SECONDS", 0.0)
-    monkeypatch.setattr(permits, "GUARD_TIMEOUT_SECONDS", LIMIT_SECONDS)
+    monkeypatch.setattr(group_health, "GUARD_CACHE_SECONDS", 0.0)
+    monkeypatch.setattr(group_health, "GUARD_TIMEOUT_SECONDS", LIMIT_SECONDS)
     monkeypatch.setattr(patroni_checks, "POLL_SECONDS", 0.01)
     server = await asyncio.start_unix_server(rig.guard.serve, settings.guard_socket)
     yield rig

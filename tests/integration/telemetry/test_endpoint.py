@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from hasys.node.telemetry.endpoint import MetricsEndpoint
+from hasys.node.telemetry.main import MetricsEndpoint
 from hasys.util import http_server
 from hasys.util.http_server import MAX_CONNECTIONS, MAX_REQUEST_BYTES
 from tests.proofs import proves

@@ -25,7 +25,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "drill/runner.py", "manager/cluster_state.py", "reconciler/guard/address_", "reconciler/groups/teardown.py",
         "reconciler/network/virtual_ip_index.py", "api/schema/offline_validation.py",
         # An address must not be saved in a network profile.
-        "node/doctor/saved_virtual_ips.py",
+        "node/doctor/network_configuration.py",
         # The clients' connections to an address are held and reset, and its BGP daemon is checked.
         "node/doctor/bgp.py", "reconciler/network/connection_holds.py", "reconciler/connection_sync/service.py",
         "resources/spec_defaults.py", "store/indexed_objects.py",
