@@ -102,3 +102,9 @@ def test_invalid_server_list_is_refused_before_any_request(move_address: MoveAdd
     status, stderr, calls = move_address(["10.0.0.9/24", servers])
     assert (status, calls) == (1, [])
     assert "hasys module upgrade db --set cloud-servers=n2=" in stderr
+
+
+def test_azure_survives_output_in_euc_kr(move_address: MoveAddress, tmp_path: Path) -> None:
+    (tmp_path / "az").write_text(f"{STUB_CLI}sys.stderr.buffer.write({'경고'.encode('euc-kr')!r})\n")
+    status, _, calls = move_address(["10.0.0.9/24", "n1=shop/nic-1,n2=shop/nic-2"])
+    assert (status, calls[-1][4]) == (0, "create")

@@ -17,7 +17,8 @@ def change_interface(server: str, verb: str, *options: str) -> str:
     group, interface = server.split("/")
     argv = ["az", "network", "nic", "ip-config", verb, "--resource-group", group, "--nic-name", interface]
     argv += ["--name", f"hasys-{os.environ['HASYS_GROUP']}", *options]
-    result = subprocess.run(argv, capture_output=True, text=True, check=False, stdin=subprocess.DEVNULL)
+    # The timeout of the Command ends this script together with az.
+    result = subprocess.run(argv, capture_output=True, errors="backslashreplace", check=False, stdin=subprocess.DEVNULL)
     if result.returncode:
         return f"az: {(result.stderr.strip() or result.stdout.strip() or 'failed').splitlines()[-1]}"
     return ""
