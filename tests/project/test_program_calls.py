@@ -28,11 +28,7 @@ RULES = {
         {
             "util/commands.py": "the definition",
             "resources/postgresql/backup/file_server.py": "the server runs until it is cancelled",
-            "resources/postgresql/hung_disk_probe.py": "the probe's return is the sign that the disk responds again",
-            "resources/postgresql/unlogged_table_preservation.py": "psql is idle while the server rebuilds an index",
-            "resources/postgresql/upgrade/catalog_facts.py": "the client is idle while the server analyzes a table",
             "resources/systemd_unit/driver.py": "the timeouts of the resource and of the unit limit the job",
-            "resources/volume/mounts.py": "the stop of the resource limits the time to flush and to unmount",
         },
     ),
 }

@@ -18,7 +18,7 @@ from hasys.linux.procfs import read_value
 from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util.async_commands import CommandRunner
-from hasys.util.commands import NO_TIMEOUT, CommandHung
+from hasys.util.commands import UNTIL_STALLED, CommandHung
 
 PROBE_SECONDS = 5.0
 """The interval between probes of a responsive disk."""
@@ -73,11 +73,13 @@ class WriteProbe:
 
     async def _write_to_disk(self, directory: str) -> None:
         """Write to ``directory`` and return once the disk has responded."""
+        argv = ("sh", "-c", _PROBE_SCRIPT, "hasys-write", directory)
         while True:
             try:
-                await self._runner.run(("sh", "-c", _PROBE_SCRIPT, "hasys-write", directory), NO_TIMEOUT, key=directory)
-                return
-            except CommandHung:  # A probe from before this watch still hangs.
+                status, _ = await self._runner.run(argv, UNTIL_STALLED, key=directory)
+                if status is not None:
+                    return
+            except CommandHung:  # An earlier probe still hangs.
                 await anyio.sleep(PROBE_SECONDS / 5)
             except OSError:  # No process can be started, which says nothing about the disk.
                 return

@@ -25,6 +25,8 @@ from hasys.util.files import sync_directory
 
 log = logging.getLogger(__name__)
 
+REINDEX_TIMEOUT_SECONDS = 3600.0
+"""How long the indexes of one database may delay a promotion."""
 _SUFFIX = ".hasys"
 _GIST_PAGE_ID = (0xFF81).to_bytes(2, sys.byteorder)
 """The last two bytes of every page of a GiST index."""
@@ -94,15 +96,16 @@ async def restore_unlogged_after_promotion(server: PostgresServer) -> None:
             server.login_role,
         ]
         environment = {"PGDATABASE": name, "PGOPTIONS": f"{session_options(cluster.version)} {_OPTIONS}"}
-        result = await async_commands.run(
-            [*argv, "-c", _REINDEX_SQL], timeout=commands.NO_TIMEOUT, check=False, environment=environment, cwd="/"
-        )
-        if result.status:
+        try:
+            await async_commands.run(
+                [*argv, "-c", _REINDEX_SQL], timeout=REINDEX_TIMEOUT_SECONDS, environment=environment, cwd="/"
+            )
+        except commands.CommandError as error:
             log.warning(
-                "%s: cannot rebuild the unlogged GiST indexes of database %s; run REINDEX on them: %r",
+                "%s: cannot rebuild the unlogged GiST indexes of database %s; run REINDEX on them: %s",
                 cluster.name,
                 name,
-                result.stderr,
+                error,
             )
 
 

@@ -20,7 +20,7 @@ from hasys.model import compat, mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.mount_table import Mount
 from hasys.util.async_commands import CommandRunner
-from hasys.util.commands import NO_TIMEOUT, CommandHung
+from hasys.util.commands import UNTIL_STALLED, CommandHung
 
 PROBE_TIMEOUT_SECONDS = 1.0
 """The timeout for one probe of a disk."""
@@ -207,7 +207,7 @@ class MountManager:
             mounted=mounted,
         )
 
-    async def _run(self, argv: tuple[str, ...], timeout: float = NO_TIMEOUT) -> tuple[int | None, str]:
+    async def _run(self, argv: tuple[str, ...], timeout: float = UNTIL_STALLED) -> tuple[int | None, str]:
         """Run a command and return its exit status and output.
 
         The status is None if the command timed out, or if an earlier run of the same command still hangs.

@@ -14,6 +14,9 @@ from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.sql_session import Session
 from hasys.util import async_commands, commands
 
+CLIENT_TIMEOUT = commands.IdleTimeout(24 * 3600.0)
+"""It is long, because a client is idle while the server analyzes a table with all its partitions."""
+
 QUERY_TIMEOUT_SECONDS = remote_primary_queries.SIZE_TIMEOUT_SECONDS
 _INSTANCE_QUERY = """
 select json_build_object(
@@ -106,7 +109,7 @@ async def query_outdated_extensions(context: ReplicaContext, host: str, facts: C
 
 
 async def run_client(context: ReplicaContext, host: str, program: str, *args: str, database: str = "") -> str:
-    """Run a client program against the local server, and return its output. Raise ``TemporaryError`` on failure.
+    """Run a client program against the local server, and return its output. Raise ``HasysError`` on failure.
 
     It connects to the node's addresses ``host``, because a program that does not run as root cannot use the socket.
     """
@@ -116,7 +119,7 @@ async def run_client(context: ReplicaContext, host: str, program: str, *args: st
     environment |= {"PGDATABASE": database} if database else {}
     environment["PGOPTIONS"] += " -c synchronous_commit=local"
     argv = [*await cluster.threads.run(cluster.command, program), "--no-password", *args]
-    result = await async_commands.run(argv, timeout=commands.NO_TIMEOUT, check=False, environment=environment, cwd="/")
+    result = await async_commands.run(argv, timeout=CLIENT_TIMEOUT, check=False, environment=environment, cwd="/")
     if result.status:
         output = " ".join(result.stderr.split())[-300:]
         raise TemporaryError(
