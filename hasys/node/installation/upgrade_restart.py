@@ -225,9 +225,9 @@ def _restart_member(
     verify_installation()
     preconditions = RestartPreconditions(config, on_progress=on_progress)
     for role in roles:
-        preconditions.wait(role)
         if member.command_files_unit and role == roles[-1]:  # After the last role, a repeated upgrade does nothing.
             systemd.restart(f"hasys-{config.instance}-command-files.service")
+        preconditions.wait(role)
         restart_role(config, role)
         on_progress(msg("renew.restarted", "{node}: {role} restarted", node=config.name, role=role))
     return roles
