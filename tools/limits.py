@@ -5,6 +5,7 @@ from __future__ import annotations
 from hasys.api.schema import fence_levels
 from hasys.api.schema.node_steps import replies
 from hasys.api.server import agent_reports
+from hasys.guard import agent_restart
 from hasys.monitors import interface_health, monitor_state_machine, network_monitor, threads
 from hasys.node import file_triggered_operation_runner
 from hasys.node.supervision import supervisor
@@ -136,6 +137,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ("End of a command's output that `hasys history` retains", format_bytes(agent_reports.MAX_OUTPUT_CHARS)),
         ("Maximum reply of a node to one step of a hasys command", format_bytes(replies.MAX_REPLY_BYTES)),
         ("Poll interval of `hasys command-files`", format_seconds(file_triggered_operation_runner.POLL_SECONDS)),
+        ("Time for which groups survive a planned restart of the agent", format_seconds(agent_restart.GRACE_SECONDS)),
         (
             "`hasys node restart-process`: time for the process to exit before it is killed",
             format_seconds(process_restarter.KILL_GRACE_SECONDS),
