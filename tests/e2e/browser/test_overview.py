@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 
 import pytest
 from playwright.sync_api import BrowserContext, Page, expect
@@ -22,6 +23,18 @@ PAGES = (
 DIALOG_PAGE = "/clusters/demo/groups/web?dialog"
 """A group's page with a confirmation dialog open."""
 MOVE_LABELS = {"en": "Switch over", "ko": "수동 절체"}
+DYING_COMMAND = """
+import asyncio, os, sys
+from hasys.api.client import Client, load_context
+from hasys.workflows.tracking import track_command
+
+async def main():
+    async with Client(load_context(sys.argv[1])) as client:
+        async with track_command(client, "all.groups", "hasys apply", "hasys apply moved.yaml"):
+            os._exit(0)
+
+asyncio.run(main())
+"""
 
 
 @proves("F2")
@@ -36,6 +49,22 @@ def test_overview_shows_failover_and_recovery_live_after_a_power_loss(page: Page
     page.get_by_role("button", name=f"Power on {active}").click()
     expect(row).to_contain_text("Healthy", timeout=60_000)
     assert cluster.wait_redundant("web") == standby
+
+
+def test_interrupted_command_is_named_after_a_power_loss_of_all_members(page: Page, cluster: Cluster) -> None:
+    cluster.lab.client.run(sys.executable, "-c", DYING_COMMAND, str(cluster.client_settings), timeout=60)
+    for name in cluster.members:
+        cluster.lab.power_off(name)
+    cluster.restore()
+    notice = page.get_by_role("alert").filter(has_text="did not finish")
+    expect(notice).to_contain_text("hasys apply moved.yaml", timeout=60_000)
+    cluster.wait_redundant("web")
+    cluster.wait_running("report")
+    page.get_by_role("table").get_by_text("web", exact=True).click()
+    expect(page.get_by_role("button", name="Switch over")).to_be_visible()
+    expect(notice).to_contain_text("hasys cancel unfinished-all.groups")
+    cluster.hasys("cancel", "unfinished-all.groups")
+    expect(notice).to_be_hidden()
 
 
 @proves("F3", "F4")

@@ -8,7 +8,7 @@ export default function UnfinishedCommands({ cluster, group }: { cluster: Cluste
   const { t } = useI18n()
   const records = cluster.view?.unfinishedCommands ?? []
   return records
-    .filter((record) => record.interrupted && (!group || record.group === group))
+    .filter((record) => record.interrupted && (!group || [group, ''].includes(record.group)))
     .map(({ name, command, host, remedy, group: ownGroup }) => (
       <Alert key={name} color="red" title={t('cluster.unfinished', { cluster: cluster.name, command, host })}>
         <p>{ownGroup ? t('cluster.unfinishedRemedy') : t('cluster.unfinishedRemedyOnHost', { host })}</p>
