@@ -180,7 +180,7 @@ def test_missing_settings_error_names_expected_file(
 
 
 def test_every_error_class_has_a_status() -> None:
-    statuses = {kind: exit_codes.exit_code_for(kind("x")) for kind in HasysError.__subclasses__()}
+    statuses = {kind: exit_codes.exit_code_for(kind.__new__(kind)) for kind in HasysError.__subclasses__()}
     unknown_outcome = {kind for kind, status in statuses.items() if status == exit_codes.TIMED_OUT}
     assert unknown_outcome == {Unknown}
     assert set(statuses.values()) == {
