@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -16,7 +17,7 @@ from hasys.api.schema.kinds.ocf_resource import instance_name
 from hasys.model.coded_messages import msg, program_output
 from hasys.model.farm_names import is_instance
 from hasys.ocf import agents, secrets
-from hasys.ocf.environment import STATE_DIRECTORY, action_environment, action_timeout
+from hasys.ocf.environment import STATE_DIRECTORY, SYSTEM_PATH, action_environment, action_timeout
 from hasys.ocf.exit_codes import ACTIVE_CODES, describe_exit_code, exit_reason
 from hasys.ocf.metadata import AgentError, Metadata
 from hasys.resources.application import output_files, process
@@ -24,11 +25,15 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.ocf.pacemaker_commands import ensure_command_directory
 from hasys.v1 import objects_pb2 as pb
 
 _FARM_ATTRIBUTES = {"clone_max": "2", "clone_node_max": "1", "globally_unique": "false"}
 """The meta-attributes of an anonymous clone. They make Filesystem, for example, refuse ext4 in a farm."""
+
+_PACEMAKER_COMMANDS = (
+    "attrd_updater", "cibadmin", "crm", "crm_attribute", "crm_failcount", "crm_master", "crm_mon", "crm_node",
+    "crm_resource", "crm_standby", "crm_ticket", "crmadmin", "pacemakerd", "pcs", "stonith_admin",
+)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +92,7 @@ class ActionRunner:
         spec = self.resource.spec
         self.metadata = self.metadata or agents.load_metadata(spec.agent)
         STATE_DIRECTORY.mkdir(mode=0o1755, exist_ok=True)
-        self._commands = ensure_command_directory(self._paths)
+        self._commands = _ensure_command_directory(self._paths)
         try:
             self.secrets = secrets.read_secret_file(spec.secret_file)
         except AgentError:
@@ -169,3 +174,16 @@ async def _end_action(child: Process, cgroup: Cgroup | None) -> None:
         if cgroup is not None:
             with suppress(TemporaryError):  # A process hangs in the kernel, which the next action reports.
                 await cgroup.destroy()
+
+
+def _ensure_command_directory(paths: ServicePaths) -> Path:
+    """Return a directory in which each of Pacemaker's commands fails, as it does without a running cluster.
+
+    It keeps agents away from a Pacemaker that is still installed.
+    """
+    directory = paths.records.directory / "ocf.commands"
+    directory.mkdir(parents=True, exist_ok=True)
+    for name in _PACEMAKER_COMMANDS:
+        with suppress(FileExistsError):
+            (directory / name).symlink_to(shutil.which("false", path=SYSTEM_PATH) or "/bin/false")
+    return directory

@@ -6,10 +6,12 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.kinds.ocf_resource import KIND, STORAGE_AGENTS, is_process_agent, is_standard_agent
+from hasys.api.schema.kinds.ocf_resource import KIND, STORAGE_AGENTS, instance_name, is_process_agent, is_standard_agent
 from hasys.comparison.requirements import Invocation, Requirements
 from hasys.model.coded_messages import msg
 from hasys.ocf.agents import agent_path
+from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.kind_registration import (
     SWITCHOVER_HINT,
@@ -18,7 +20,7 @@ from hasys.resources.kind_registration import (
     PreflightContext,
     ServiceKey,
 )
-from hasys.resources.ocf.driver import create_ocf_driver
+from hasys.resources.ocf.service import OcfService
 from hasys.resources.ocf.standby_probe import StandbyProber
 from hasys.resources.ocf_promotable.driver import PromotableDriver
 from hasys.resources.ocf_promotable.instance import Instance
@@ -40,6 +42,17 @@ _DEFAULT_PROGRAMS = {
 }
 """The programs that common agents start unless a parameter names another."""
 _PROGRAM_PARAMETERS = ("bin", "binary", "binfile", "httpd", "pgctl")
+
+
+def create_ocf_driver(context: DriverContext, resource: pb.OcfResource, paths: ServicePaths) -> SupervisedDriver:
+    """Return a driver that keeps the service running through its agent, and restarts it after a soft error."""
+    spec = resource.spec
+    identity = pb.OcfResourceSpec(agent=spec.agent, instance=instance_name(resource), secret_file=spec.secret_file)
+    restart = pb.Restart()
+    restart.CopyFrom(spec.restart)
+    restart.start_time.FromSeconds(0)  # The start action returns only when the service is up.
+    service = OcfService(context, resource, replace(paths, fingerprint=command_fingerprint(identity)))
+    return SupervisedDriver(context, service, restart)
 
 
 def _create_driver(resource: pb.OcfResource, context: DriverContext, factory: DriverFactory) -> Driver:

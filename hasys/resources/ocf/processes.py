@@ -18,7 +18,6 @@ from hasys.linux.procfs import stat
 from hasys.ocf.environment import split_agent_name
 from hasys.ocf.metadata import Metadata
 from hasys.resources.application.cgroup import Cgroup
-from hasys.resources.ocf.oracle_processes import find_command_line_pattern
 from hasys.v1 import objects_pb2 as pb
 
 PROC = Path("/proc")
@@ -126,3 +125,18 @@ def _read(path: str) -> str:
             with open(path, "rb") as file:
                 return file.read(_MAX_FILE_BYTES).decode(errors="replace")
     return ""
+
+
+def find_command_line_pattern(spec: pb.OcfResourceSpec) -> re.Pattern[str] | None:
+    """Return a pattern for the start of ``/proc/PID/cmdline`` of Oracle's processes, or None for other agents.
+
+    The agents oracle and oralsnr write no PID file, and start Oracle through ``su -``, which clears the environment.
+    """
+    if spec.agent == "ocf:heartbeat:oracle" and (sid := spec.parameters.get("sid")):
+        return re.compile(rf"(ora|xe|db)_[a-z0-9]{{3,4}}_{re.escape(sid)}[ \0]*\Z")
+    if spec.agent == "ocf:heartbeat:oralsnr":
+        home = spec.parameters.get("home", "").rstrip("/")
+        listener = re.escape(spec.parameters.get("listener") or "LISTENER")
+        directory = re.escape(home) if home else r"[^\0]*"
+        return re.compile(rf"{directory}/bin/tnslsnr\0(?:[^\0]*\0)*?(?i:{listener})\0")
+    return None

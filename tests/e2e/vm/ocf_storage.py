@@ -24,7 +24,7 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.service_restart_supervisor import SupervisedDriver
 from hasys.resources.driver import CgroupTarget, DriverContext, MountTarget, ResourceInstance, State, StopTarget
-from hasys.resources.ocf.driver import create_ocf_driver
+from hasys.resources.ocf.kind_registration import create_ocf_driver
 from hasys.resources.ocf.pending_stops import PendingStops
 from hasys.v1 import objects_pb2 as pb
 

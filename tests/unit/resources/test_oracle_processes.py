@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.resources.ocf.oracle_processes import find_command_line_pattern
+from hasys.resources.ocf.processes import find_command_line_pattern
 from hasys.v1 import objects_pb2 as pb
 
 

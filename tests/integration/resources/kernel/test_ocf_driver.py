@@ -24,8 +24,8 @@ from hasys.resources.application.service_restart_supervisor import SupervisedDri
 from hasys.resources.driver import State, Supervision, TemporaryError
 from hasys.resources.kind_registration import PreflightContext
 from hasys.resources.ocf import actions
-from hasys.resources.ocf.driver import create_ocf_driver
 from hasys.resources.ocf.instance_record import InstanceRecord, encode_resource
+from hasys.resources.ocf.kind_registration import create_ocf_driver
 from hasys.resources.ocf.leftovers import Leftovers
 from hasys.resources.ocf.pending_stops import PendingStops, StopMarker
 from hasys.resources.ocf.standby_probe import StandbyProber

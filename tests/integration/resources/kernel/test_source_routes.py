@@ -14,7 +14,7 @@ from hasys.guard.fence import LinuxMachine
 from hasys.linux.netlink import RouteNetlink
 from hasys.ocf.agents import agent_path
 from hasys.resources.ocf import actions
-from hasys.resources.ocf.driver import create_ocf_driver
+from hasys.resources.ocf.kind_registration import create_ocf_driver
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
 from hasys.v1 import objects_pb2 as pb
 from tests.support.lab.network import ip, private_network
