@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from bisect import bisect_right
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import anyio
 
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.replication_decisions import WalSample
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
-from hasys.resources.postgresql.standby_lag import LagTracker, StandbyPosition
 from hasys.v1 import objects_pb2 as pb
 
 INTERVAL_SECONDS = 5.0
@@ -39,6 +41,62 @@ select application_name as name, (least(flush_lsn, sent_lsn) - '0/0')::bigint as
   (least(replay_lsn, sent_lsn) - '0/0')::bigint as replayed
 from pg_stat_replication where usename = 'hasys' and flush_lsn is not null and replay_lsn is not null
 """
+
+MAX_SAMPLES = 512
+"""The number of samples above which the older half is thinned out."""
+
+
+@dataclass(frozen=True, slots=True)
+class StandbyPosition:
+    """The WAL positions that a standby has acknowledged."""
+
+    flushed: int
+    replayed: int
+
+
+@dataclass(frozen=True, slots=True)
+class StandbyLag:
+    """The distance between a standby and its primary."""
+
+    flush_bytes: int
+    replay_bytes: int
+    seconds: float
+    """The age of the oldest WAL that the standby lacks."""
+
+
+class LagTracker:
+    """Follows the WAL position of one primary and the last known positions of its standbys.
+
+    The lag columns of ``pg_stat_replication`` do not suffice. They freeze while a standby is stuck, and disappear with
+    its connection.
+    """
+
+    def __init__(self) -> None:
+        self._samples: list[WalSample] = []
+        """The time at which each position was first observed, oldest first."""
+        self._standbys: dict[str, StandbyPosition] = {}
+
+    def observe(self, now: float, position: int, connected: Mapping[str, StandbyPosition]) -> dict[str, StandbyLag]:
+        """Record the state at ``now``, and return the lag of every standby that has ever been connected."""
+        if not self._samples or position > self._samples[-1].position:
+            self._samples.append(WalSample(now, position))
+        if len(self._samples) > MAX_SAMPLES:
+            self._thin_out_samples()
+        self._standbys.update(connected)
+        return {name: self._lag_of(standby, now, position) for name, standby in self._standbys.items()}
+
+    def _thin_out_samples(self) -> None:
+        """Remove every second old sample, except those that currently give the lag of a standby."""
+        removed = set(range(0, MAX_SAMPLES // 2, 2)) - set(map(self._find_first_missing, self._standbys.values()))
+        self._samples = [sample for index, sample in enumerate(self._samples) if index not in removed]
+
+    def _find_first_missing(self, standby: StandbyPosition) -> int:
+        return bisect_right(self._samples, standby.flushed, key=lambda sample: sample.position)
+
+    def _lag_of(self, standby: StandbyPosition, now: float, position: int) -> StandbyLag:
+        first_missing = self._find_first_missing(standby)
+        seconds = now - self._samples[first_missing].at if first_missing < len(self._samples) else 0.0
+        return StandbyLag(max(0, position - standby.flushed), max(0, position - standby.replayed), seconds)
 
 
 async def report_replication_metrics(context: ReplicaContext, peers: Callable[[], Sequence[Peer]] = tuple) -> None:

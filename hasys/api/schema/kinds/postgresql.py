@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
-from hasys.api.schema.postgresql_backup_validation import check_backup_spec
 from hasys.api.schema.postgresql_replication import check_replication, complete_replication, has_replication_settings
 from hasys.api.schema.postgresql_stanzas import complete_read_only
 from hasys.model import cluster_level
@@ -17,6 +17,36 @@ if TYPE_CHECKING:
     from hasys.api.schema.field_rules import Problem
     from hasys.api.schema.post_apply_state_checks import PendingState
 
+_STANZA = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
+_TIME_OF_DAY = re.compile(r"([01][0-9]|2[0-3]):[0-5][0-9]")
+_PLAIN_PATH = re.compile(r"(/[^/\x00-\x1f\x7f]+)+")
+"""A path that pgBackRest accepts, and that fits on one line of PostgreSQL's configuration."""
+_MIN_BACKUP_INTERVAL_SECONDS = 60
+
+
+def _check_backup_spec(spec: pb.PostgreSQLSpec) -> Iterator[tuple[str, str]]:
+    """Yield the path of each invalid field of ``spec.backup``, and what is wrong with it."""
+    backup = spec.backup
+    if backup.stanza and not _STANZA.fullmatch(backup.stanza):
+        yield (
+            "spec.backup.stanza",
+            msg("postgresql_backup.invalid_stanza", "is not a valid stanza: use letters, digits, '.', '_' and '-'"),
+        )
+    if backup.start_at and not _TIME_OF_DAY.fullmatch(backup.start_at):
+        yield (
+            "spec.backup.startAt",
+            msg("postgresql_backup.invalid_time", "is not a time of day: use HH:MM in quotes, such as '02:00'"),
+        )
+    for name, path in (("repository", backup.repository), ("config", backup.config)):
+        if path.startswith("/") and not _PLAIN_PATH.fullmatch(path):
+            yield (
+                f"spec.backup.{name}",
+                msg("postgresql_backup.invalid_path", "must not end with '/' or contain '//' or control characters"),
+            )
+    for name, interval in (("fullEvery", backup.full_every), ("differentialEvery", backup.differential_every)):
+        if interval.ToNanoseconds() > 0 and interval.seconds < _MIN_BACKUP_INTERVAL_SECONDS:
+            yield f"spec.backup.{name}", msg("postgresql_backup.interval_too_short", "must be 0s or at least 1m")
+
 
 def _check_against_state(ref: Ref, database: pb.PostgreSQL, state: PendingState) -> Iterator[Problem]:
     """Check that only one group opens a node's replica of the database for writing."""
@@ -25,7 +55,7 @@ def _check_against_state(ref: Ref, database: pb.PostgreSQL, state: PendingState)
 
 
 def _check_spec(database: pb.PostgreSQL) -> Iterator[Problem]:
-    yield from check_backup_spec(database.spec)
+    yield from _check_backup_spec(database.spec)
     yield from check_replication(database.spec)
     checks = database.spec.patroni_checks
     if (checks.key_file or checks.client_ca_file) and not checks.certificate_file:

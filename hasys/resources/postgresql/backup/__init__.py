@@ -6,5 +6,6 @@ Only the primary archives and starts backups. Read the modules in this order:
 - :mod:`.primary` and :mod:`.standby` are the side tasks of the two roles. :mod:`.state` is what they report.
 - :mod:`.archive_slot` makes every replica retain the WAL that is not archived yet, and :mod:`.archive_repair` has a new
   primary archive it.
-- :mod:`.schedule` decides when a backup is due. :mod:`.file_server` lets pgBackRest read the files from a standby.
+- :mod:`.schedule` decides when a backup is due, and how many to keep.
+- :mod:`.file_server` lets pgBackRest read the files from a standby.
 """

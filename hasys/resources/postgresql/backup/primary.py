@@ -11,7 +11,7 @@ import anyio
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
-from hasys.resources.postgresql.backup import file_server, retention, role_loop, schedule
+from hasys.resources.postgresql.backup import file_server, role_loop, schedule
 from hasys.resources.postgresql.backup.archive_monitor import ArchiveMonitor
 from hasys.resources.postgresql.backup.pgbackrest import PgBackRest, PgBackRestFailed
 from hasys.resources.postgresql.backup.repository import Backup, read_stanza
@@ -158,7 +158,7 @@ class BackupRunner:
         options = [f"--type={backup_type}", "--start-fast", "--no-archive-mode-check"]
         options += [f"--pg1-socket-path={cluster.socket_dir}", f"--pg1-port={cluster.port}", f"--pg1-user={ROLE}"]
         if spec.keep_full:
-            count = retention.count_to_keep(await read_stanza(self._tool), backup_type, spec.keep_full)
+            count = schedule.count_to_keep(await read_stanza(self._tool), backup_type, spec.keep_full)
             options += ["--repo1-retention-full-type=count", f"--repo1-retention-full={count}"]
         fallback = ""
         if standby := await self._choose_standby():

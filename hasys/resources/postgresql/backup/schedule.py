@@ -1,6 +1,6 @@
-"""Decide when the next backup is due.
+"""Decide when the next backup is due, and how many full backups to keep.
 
-The decision depends only on the backups in the repository, so a new primary continues the schedule of the former one.
+The decisions depend only on the backups in the repository, so a new primary continues the schedule of the former one.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, time, timedelta
 
-from hasys.resources.postgresql.backup.repository import Backup
+from hasys.resources.postgresql.backup.repository import Backup, Stanza
 from hasys.v1 import objects_pb2 as pb
 
 FULL, DIFFERENTIAL = "full", "diff"
@@ -59,3 +59,18 @@ def _due_after(previous: float, interval: int, start_at: str) -> float:
     end = datetime.fromtimestamp(previous) + timedelta(seconds=interval)  # noqa: DTZ006
     due = datetime.combine(end.date(), time.fromisoformat(start_at))
     return (due if due <= end else due - timedelta(days=1)).timestamp()
+
+
+def count_to_keep(stanza: Stanza, backup_type: str, keep_full: int) -> int:
+    """Return ``repo1-retention-full`` for the next backup.
+
+    A major upgrade and its rollback each begin a new archive with a full backup. Those do not count toward
+    ``keep_full``, or an upgrade that goes wrong would delete the backups from before it.
+    """
+    archives = [b.archive for b in stanza.backups if b.type == FULL and b.archive.repository == 1]
+    archives += [a for a in stanza.archives if a.repository == 1 and (backup_type == FULL or a not in archives)]
+    count = keep_full
+    for age in range(1, len(archives)):
+        if age <= count and archives[-age] != archives[-age - 1]:
+            count += 1
+    return count

@@ -19,12 +19,12 @@ from hasys.resources.driver import TemporaryError
 from hasys.resources.postgresql import config_maintenance
 from hasys.resources.postgresql.configuration import local_files, merging, monitor, validation
 from hasys.resources.postgresql.configuration.file_set import AUTO, ConfigFile, FileKind
-from hasys.resources.postgresql.configuration.overrides import reason_for_override
 from hasys.resources.postgresql.configuration.pending_restarts import find_pending_restart
 from hasys.resources.postgresql.configuration.syntax import INCLUDE_DIRECTIVES, last_values, split_lines, with_values
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.planned_restart import SERVING_STATES
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.postgresql.sql_session import Session
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 from hasys.util.waiting import Attempts
@@ -37,6 +37,27 @@ _NAME = re.compile(r"[a-z_][a-z0-9_]*(\.[a-z_][a-z0-9_$]*)*")
 _SECRET_NAME = re.compile(r"command|conninfo|passw|passphrase|secret|token|key$")
 """The parameters whose values are not shown, because the output of a request is stored. Custom ones are hidden too."""
 _HIDDEN_VALUE = "(hidden)"
+
+_ROLES = msg("postgresql_override.roles", "hasys chooses the primary and its standbys")
+_DURABILITY = msg("postgresql_override.durability", "commits must survive a power loss")
+_LEFTOVER = msg("postgresql_override.leftover", "a leftover value would affect the standby")
+_REPLICATION = msg("postgresql_override.replication", "your value does not allow replication or failover")
+_TLS = msg("postgresql_override.tls", "replication uses TLS, which your files do not turn on")
+_TIMING = msg("postgresql_override.timing", "a standby must reconnect quickly")
+_SLOTS = msg("postgresql_override.slots", "replication slots must survive a failover")
+_OVERRIDE_REASONS = {
+    **dict.fromkeys(("fsync", "full_page_writes"), _DURABILITY),
+    **dict.fromkeys(("archive_cleanup_command", "recovery_end_command"), _LEFTOVER),
+    **{f"recovery_target{what}": _LEFTOVER for what in ("", "_name", "_time", "_xid", "_lsn")},
+    **dict.fromkeys(("wal_level", "max_wal_senders", "listen_addresses"), _REPLICATION),
+    **dict.fromkeys(("ssl", "ssl_cert_file", "ssl_key_file"), _TLS),
+    **dict.fromkeys(("wal_receiver_timeout", "wal_receiver_status_interval", "wal_retrieve_retry_interval"), _TIMING),
+    **dict.fromkeys(("hot_standby_feedback", "sync_replication_slots", "synchronized_standby_slots"), _SLOTS),
+    "wal_log_hints": msg("postgresql_override.rewind", "pg_rewind needs it"),
+    "hot_standby": msg("postgresql_override.monitoring", "hasys monitors the standbys"),
+    "restart_after_crash": msg("postgresql_override.restart", "hasys restarts the server"),
+    "recovery_init_sync_method": msg("postgresql_override.recovery", "crash recovery is faster"),
+}
 
 
 @asynccontextmanager
@@ -71,7 +92,7 @@ async def list_settings(context: ReplicaContext) -> list[Setting]:
     for name in sorted({*snapshot.values, *forced, *defaults, *pending}):
         value, reason = snapshot.values.get(name, ""), ""
         if name in forced and name not in auto:
-            value, source, reason = forced[name], SettingSource.HASYS, reason_for_override(context.settings, name)
+            value, source, reason = forced[name], SettingSource.HASYS, _reason_for_override(context.settings, name)
         elif name not in snapshot.values:
             value, source = defaults.get(name, ""), SettingSource.DEFAULT
         elif (name in node and name not in auto) or merging.is_node_setting(name, value):
@@ -153,7 +174,7 @@ def _check_is_changeable(
                 "postgresql_config.forced",
                 "{name} cannot be changed: {reason}",
                 name=name,
-                reason=reason_for_override(context.settings, name),
+                reason=_reason_for_override(context.settings, name),
             )
         )
     if not node_only and merging.is_node_setting(name, value):
@@ -251,3 +272,9 @@ async def _wait_for_lowered_limits(context: ReplicaContext) -> None:
             value=value,
         )
     )
+
+
+def _reason_for_override(settings: ManagedConfig, name: str) -> str:
+    """Return why hasys sets the parameter ``name``."""
+    required = {setting.name: setting.reason for setting in settings.required()}
+    return required.get(name) or _OVERRIDE_REASONS.get(name, _ROLES)

@@ -9,7 +9,7 @@ which becomes the real slot when that standby is promoted. Read the modules in t
 - :mod:`.standby` and :mod:`.copy_plan`: how a standby creates, advances and drops its copies.
 - :mod:`.files` and :mod:`.state_file`: how a slot is installed in the data directory of a stopped server.
 - :mod:`.takeover`: the steps during a promotion.
-- :mod:`.consumer_check` and :mod:`.former_primary`: whether a consumer was ahead of the promoted standby.
+- :func:`.primary.locate_consumer` and :mod:`.former_primary`: whether a consumer was ahead of the promoted standby.
 
 docs/development/architecture/postgresql-slots.md explains why a copy is safe to use.
 """

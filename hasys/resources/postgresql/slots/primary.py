@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import logging
 import math
+import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from enum import Enum, auto
 from typing import NoReturn
 
 import anyio
@@ -14,13 +16,12 @@ import anyio
 from hasys.api.schema.prose_fields import set_prose
 from hasys.model.coded_messages import msg
 from hasys.resources.postgresql import wal_retention
-from hasys.resources.postgresql.control_data import format_lsn
+from hasys.resources.postgresql.control_data import format_lsn, parse_lsn
 from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.side_tasks import run_with_side_tasks
 from hasys.resources.postgresql.slots.awaited_standbys import parse_runtime_settings, standby_nodes
-from hasys.resources.postgresql.slots.consumer_check import ConsumerPosition, locate_consumer
 from hasys.resources.postgresql.slots.inventory import COMMENT_SQL, SlotInventory, WalGap, write_inventory
 from hasys.resources.postgresql.slots.member_slots import MemberPlan, MemberSlotPlanner
 from hasys.resources.postgresql.slots.report import REPORT_PART, publish
@@ -58,6 +59,31 @@ select {COMMENT_SQL} as comment, {SLOTS_JSON}::text as slots, (pg_current_wal_ls
    from pg_stat_replication where usename = '{ROLE}' and flush_lsn is not null)::text as flushed
 """  # noqa: S608
 _COMMAND_QUERY = "select coalesce((select query from pg_stat_activity where pid = $1), '')"
+
+_START_COMMAND = re.compile(r"\s*START_REPLICATION\s+SLOT\s+\S+\s+LOGICAL\s+([0-9A-F]+/[0-9A-F]+)", re.IGNORECASE)
+
+
+class ConsumerPosition(Enum):
+    """Where a consumer resumed after a failover, relative to the gap that the new primary left in its WAL."""
+
+    UNKNOWN = auto()
+    """The consumer has not connected yet."""
+    BEFORE_GAP = auto()
+    IN_GAP = auto()
+    """The consumer misses nothing, but may have transactions that the failover discarded."""
+    AFTER_GAP = auto()
+    """The consumer skips transactions of the new primary, unless it has received them in an unnoticed connection."""
+
+
+def locate_consumer(slot: Slot, command: str, gap: WalGap) -> ConsumerPosition:
+    """Return where the consumer of ``slot`` resumed. ``command`` is the statement of the process that uses the slot."""
+    if match := _START_COMMAND.match(command):
+        requested = parse_lsn(match[1])
+        if requested <= gap.fork:
+            return ConsumerPosition.BEFORE_GAP
+        return ConsumerPosition.IN_GAP if requested <= gap.end else ConsumerPosition.AFTER_GAP
+    # A consumer that reads through SQL functions requests no position, so it continues where the slot is.
+    return ConsumerPosition.BEFORE_GAP if slot.confirmed_lsn > gap.fork else ConsumerPosition.UNKNOWN
 
 
 async def maintain_primary_slots(context: ReplicaContext, peers: Callable[[], Sequence[Peer]]) -> None:

@@ -10,7 +10,6 @@ import pytest
 
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
 from hasys.resources.postgresql.slots.awaited_standbys import AwaitedStandbys
-from hasys.resources.postgresql.slots.consumer_check import ConsumerPosition, locate_consumer
 from hasys.resources.postgresql.slots.copy_plan import CopyPlan, StandbyState, plan_copies
 from hasys.resources.postgresql.slots.files import CopyOrigin
 from hasys.resources.postgresql.slots.inventory import NO_END, SlotInventory, WalGap
@@ -20,6 +19,7 @@ from hasys.resources.postgresql.slots.member_slots import (
     MemberPlan,
     MemberSlotPlanner,
 )
+from hasys.resources.postgresql.slots.primary import ConsumerPosition, locate_consumer
 from hasys.resources.postgresql.slots.slot import Slot, member_slot_name
 from hasys.resources.postgresql.slots.state_file import SlotState, crc32c
 from hasys.resources.postgresql.slots.takeover import is_shutdown_checkpoint_at_end

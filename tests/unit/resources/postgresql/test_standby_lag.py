@@ -2,8 +2,13 @@
 
 import pytest
 
-from hasys.resources.postgresql.replication_metrics import archiver_status
-from hasys.resources.postgresql.standby_lag import MAX_SAMPLES, LagTracker, StandbyLag, StandbyPosition
+from hasys.resources.postgresql.replication_metrics import (
+    MAX_SAMPLES,
+    LagTracker,
+    StandbyLag,
+    StandbyPosition,
+    archiver_status,
+)
 
 
 def test_standby_of_idle_primary_has_no_lag():

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.resources.postgresql.backup.repository import Stanza
-from hasys.resources.postgresql.backup.retention import count_to_keep
+from hasys.resources.postgresql.backup.schedule import count_to_keep
 from tests.unit.resources.postgresql.backup.samples import ARCHIVE, backup
 
 
