@@ -6,7 +6,7 @@ import unicodedata
 
 import pytest
 
-from hasys.cli.commands.docs_search import search_pages
+from hasys.cli.commands.docs import search_pages
 
 
 @pytest.mark.parametrize(
