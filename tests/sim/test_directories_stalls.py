@@ -6,8 +6,8 @@ from __future__ import annotations
 
 import pytest
 
+from hasys.directories.protocol.connected_replica_state import StallMeter
 from hasys.directories.protocol.replica_set import SLOW_DISK_REASON
-from hasys.directories.protocol.replica_stall_detector import StallMeter
 from tests.sim.directories.scripted import ScriptedWorld
 
 

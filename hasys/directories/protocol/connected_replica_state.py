@@ -7,7 +7,6 @@ from enum import IntEnum
 from typing import TYPE_CHECKING
 
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, PeerConnection, WriteIntentLog
-from hasys.directories.protocol.replica_stall_detector import StallMeter
 from hasys.directories.protocol.resync_sender import ResyncSender
 
 if TYPE_CHECKING:
@@ -20,6 +19,37 @@ REMOTE_TIMEOUT_FACTOR = 5
 MAX_UNTHROTTLED_PASSES = 8
 """After this many resync passes that end with new work, the application is throttled to the replica's speed."""
 
+RECOVERY_FACTOR = 3.0
+"""One second without a stall cancels this many seconds of stalls. The total therefore grows only while the
+application is stalled more than three quarters of the time."""
+MAX_SAMPLE_SECONDS = 0.5
+"""A longer gap between two samples means that the primary itself was not running."""
+
+
+class StallMeter:
+    """Adds up the time for which one replica stalls the application.
+
+    The primary's timer takes the samples, so the write path does no extra work. A stall is a wait that lasts for two
+    samples or more. The short waits of ordinary replication never count, however many there are.
+    """
+
+    def __init__(self) -> None:
+        self.seconds = 0.0
+        """The stall time that has not been cancelled yet."""
+        self._request: int | None = None
+        self._if_stalled = 0.0
+        """The value of ``seconds`` if the wait in the last sample turns out to be a stall."""
+
+    def sample_oldest_request(self, request: int | None, elapsed: float) -> None:
+        """Record the oldest request that waits for this replica, if any, and the seconds since the last sample."""
+        elapsed = min(elapsed, MAX_SAMPLE_SECONDS)
+        if request is not None and request == self._request:
+            self.seconds = self._if_stalled = self._if_stalled + elapsed
+        else:
+            self._if_stalled = self.seconds + elapsed
+            self.seconds = max(0.0, self.seconds - RECOVERY_FACTOR * elapsed)
+        self._request = request
+
 
 @dataclass(frozen=True, slots=True)
 class ReplicationLimits:
@@ -30,8 +60,7 @@ class ReplicationLimits:
     slow_timeout: float = 5.0
     """A reachable replica is dropped if a request that is complete locally waits for it this long.
 
-    It is also dropped if its shorter stalls add up to twice this time (see
-    :mod:`hasys.directories.protocol.replica_stall_detector`).
+    It is also dropped if its shorter stalls add up to twice this time (see :class:`StallMeter`).
     """
     initial_backoff: float = 10.0
     """The first delay before a replica that was dropped for being slow is resynced."""
