@@ -5,7 +5,7 @@ The module does no I/O. Times are microseconds since 1970.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from hasys.api.schema.failover_timeline import LEAD_SECONDS, Timeline
@@ -14,9 +14,9 @@ from hasys.manager.history.event_store import TimeSpan
 from hasys.manager.history.failover_timelines import group_timelines, is_caused_by_failure, is_move_start, outage_range
 from hasys.manager.history.interruption_events import INTERRUPTED, RESTORED, UP_REASONS, drop_non_transition_events
 from hasys.manager.history.outage_correction import correct_periods_from_events, event_time
-from hasys.manager.history.split_brain_event_merge import drop_stops_if_running_elsewhere
 from hasys.manager.outages.tracker import GroupState, GroupStatePeriod
 from hasys.model.coded_messages import msg
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
 
 FAILURE_REASONS = ("GroupFailed", "GroupBlocked")
@@ -87,7 +87,7 @@ def compute_availability(
     - ``observed`` covers the times in which the cluster could not record events.
     - ``current_epoch`` is the group's current epoch, or 0 if that is unknown.
     """
-    events = drop_stops_if_running_elsewhere(
+    events = _drop_stops_if_running_elsewhere(
         drop_non_transition_events(events, _is_transition), _is_transition, current_epoch
     )
     begin = min([span.begin, *(event_time(event) for event in events[:1])])
@@ -257,3 +257,38 @@ def _split_at_gaps(span: TimeSpan, gaps: Iterable[tuple[int, int]]) -> Iterable[
         begin = max(begin, gap_end)
     if begin < span.end:
         yield TimeSpan(begin, span.end)
+
+
+def _drop_stops_if_running_elsewhere(
+    events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool], current_epoch: int
+) -> list[pb.Event]:
+    """Drop the events that stop a group in one cluster generation while it runs in another.
+
+    After a mistaken ``hasys site recover``, each site records events in its own cluster generation, and the manager may
+    receive both. The epoch of an event identifies its generation.
+
+    The events are sorted by time. ``current_epoch`` is the group's current epoch, or 0 if that is unknown.
+    """
+    last_index = {
+        event.epoch // RECOVERY_JUMP: index
+        for index, event in enumerate(events)
+        if event.epoch and changes_state(event)
+    }
+    if len(last_index) < 2:
+        return list(events)
+    survivor = current_epoch // RECOVERY_JUMP if current_epoch else None
+    running: set[int] = set()
+    result = []
+    for index, event in enumerate(events):
+        generation = event.epoch // RECOVERY_JUMP
+        if event.epoch and changes_state(event):
+            if event.reason in UP_REASONS:
+                running.add(generation)
+            else:
+                running.discard(generation)
+                # A site that was destroyed records no stop. An older generation therefore counts as running only if it
+                # records another event later, or if it is the one that has survived.
+                if any(other > generation or last_index[other] > index or other == survivor for other in running):
+                    continue
+        result.append(event)
+    return result
