@@ -70,7 +70,7 @@ class Rule:
 def render_users(roles: Sequence[Role]) -> str:
     """Return the content of ``auth_file``. The entry of ``hasys`` is for the console, and has no password."""
     entries = [(ROLE, ""), *((role.name, role.verifier) for role in _client_roles(roles))]
-    return "".join(f"{_quote(name)} {_quote(verifier)}\n" for name, verifier in entries)
+    return "".join(f"{quote_name(name)} {quote_name(verifier)}\n" for name, verifier in entries)
 
 
 def render_rules(rules: Sequence[Rule], roles: Sequence[Role]) -> str:
@@ -115,18 +115,18 @@ def _expand_names(rule: Rule, roles: Sequence[Role], rejects: bool) -> Iterator[
             matched["all"] = roles
         elif not _is_pattern(name):
             members = (role for role in roles if name in (role.name, *(f"+{group}" for group in role.member_of)))
-            matched |= {_quote(role.name): (role,) for role in members}
+            matched |= {quote_name(role.name): (role,) for role in members}
     for database in rule.databases:
         for user, members_of_user in matched.items():
             if database in _SAME_ROLE:
                 pairs = ((group, role.name) for role in members_of_user for group in role.member_of)
-                yield from ((_quote(group), _quote(name)) for group, name in pairs if group.isprintable())
+                yield from ((quote_name(group), quote_name(name)) for group, name in pairs if group.isprintable())
             elif database in ("all", "sameuser"):
                 yield database, user
             elif _is_pattern(database):
                 yield from [("all", user)] * rejects
             elif database != "replication":
-                yield _quote(database), user
+                yield quote_name(database), user
 
 
 def _is_pattern(name: str) -> bool:
@@ -134,5 +134,5 @@ def _is_pattern(name: str) -> bool:
     return name.startswith("/") or not name.isprintable()
 
 
-def _quote(name: str) -> str:
+def quote_name(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'

@@ -16,6 +16,7 @@ from anyio.streams.buffered import BufferedByteReceiveStream
 
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
+from hasys.resources.pooler.access_rules import quote_name
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.virtual_ip.tcp_reset import reset_connection
 from hasys.util.waiting import Attempts
@@ -66,7 +67,7 @@ class AdminConsole:
             await self.execute("RESUME")
         for database in await self.execute("SHOW DATABASES"):
             if database["paused"] != "0":
-                await self.execute(f"RESUME {_quote(database['name'])}")
+                await self.execute(f"RESUME {quote_name(database['name'])}")
 
     async def reload(self) -> None:
         """Read the files again. Each server connection is replaced when its transaction has ended."""
@@ -87,7 +88,7 @@ class AdminConsole:
         except OSError:
             await self.execute("RESUME")  # KILL is refused during a pause.
             for database in {server["database"] for server in servers}:
-                await self.execute(f"KILL {_quote(database)}")
+                await self.execute(f"KILL {quote_name(database)}")
             await self.pause()
 
     async def _wait_for_server_logins(self) -> None:
@@ -164,7 +165,3 @@ def _parse_data_row(body: bytes) -> list[str]:
         values.append(body[offset + 4 : offset + 4 + length].decode("utf-8", "surrogateescape"))
         offset += 4 + length
     return values
-
-
-def _quote(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'

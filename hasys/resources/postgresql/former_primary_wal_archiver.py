@@ -15,11 +15,11 @@ import anyio
 from hasys.model.coded_messages import msg
 from hasys.resources.postgresql import control_data, divergence
 from hasys.resources.postgresql.atomic_file_io import write_file
-from hasys.resources.postgresql.backup.archive_repair import segment_start
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, query_setting
 from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.restore.wal_inventory import segment_start
 
 COMMAND_TIMEOUT_SECONDS = 30.0
 """The time that ``archive_command`` may take for one file."""

@@ -142,17 +142,10 @@ async def query_size(cluster: PostgresCluster, peer: Peer, password: str) -> int
     return int(await to_thread.run_sync(_psql, cluster, peer, "hasys", password, sql, SIZE_TIMEOUT_SECONDS))
 
 
-async def query_text(cluster: PostgresCluster, peer: Peer, password: str, sql: str) -> str:
-    """Return the one-line result of ``sql`` on ``peer``. Raise :class:`UpstreamUnavailable` on failure."""
-    return await to_thread.run_sync(
-        _psql, cluster, peer, "hasys", password, sql, QUERY_TIMEOUT_SECONDS, abandon_on_cancel=True
-    )
-
-
 async def query_auto_conf(cluster: PostgresCluster, peer: Peer, password: str) -> str:
     """Return the primary's ``postgresql.auto.conf``. Raise :class:`UpstreamUnavailable` on failure."""
     sql = "select 'x' || coalesce(encode(pg_read_binary_file('postgresql.auto.conf', 0, 1 << 24, true), 'hex'), '')"
-    reply = await query_text(cluster, peer, password, sql)
+    reply = await query_value(cluster, peer, password, sql)
     return bytes.fromhex(reply[1:]).decode("utf-8", "surrogateescape")
 
 

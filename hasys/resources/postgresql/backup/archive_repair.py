@@ -18,6 +18,7 @@ from hasys.resources.postgresql.backup.repository import Backup
 from hasys.resources.postgresql.control_data import PLACEHOLDER_REASON, parse_history
 from hasys.resources.postgresql.divergence import history_spans
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.resources.postgresql.restore.wal_inventory import history_name, segment_name, segment_start
 
 _SEGMENT_NAME_LENGTH = 24
 
@@ -54,7 +55,7 @@ class PrimaryWal:
         """
         size = self.segment_size
         return [
-            segment_name(span.timeline, number, size)
+            segment_name(span.timeline, number * size, size)
             for span in history_spans(self.forks, self.timeline)
             for number in range(max(span.start, start) // size, (span.end or self.position) // size)
         ]
@@ -79,17 +80,6 @@ class RepairPlan:
     """Whether nothing remains to be done once the archiver has pushed the waiting files."""
 
 
-def segment_name(timeline: int, number: int, segment_size: int) -> str:
-    """Return the file name of the WAL segment with this number."""
-    high, low = divmod(number, (1 << 32) // segment_size)
-    return f"{timeline:08X}{high:08X}{low:08X}"
-
-
-def segment_start(name: str, segment_size: int) -> int:
-    """Return the position at which the WAL segment with this file name begins."""
-    return (int(name[8:16], 16) << 32) + int(name[16:24], 16) * segment_size
-
-
 def plan_repair(
     wal: PrimaryWal, segments: Collection[str], first_timeline: int, archived: Collection[str]
 ) -> RepairPlan:
@@ -99,12 +89,12 @@ def plan_repair(
     them.
     """
     timelines = range(max(first_timeline, 2), wal.timeline + 1)  # The first timeline has no history file.
-    used = [_history_name(number) for number in timelines if number == wal.timeline or number in wal.forks]
+    used = [history_name(number) for number in timelines if number == wal.timeline or number in wal.forks]
     missing = [name for name in (*used, *segments) if name not in archived and name not in wal.ready]
     # PostgreSQL looks for the latest timeline by counting upwards until a history file is missing, and hasys skips
     # the number of a promotion that failed. The placeholder of such a number must never be the newest file.
-    unused = [name for name in map(_history_name, timelines) if name not in {*used, *archived, *wal.ready}]
-    can_fill = _history_name(wal.timeline) in archived
+    unused = [name for name in map(history_name, timelines) if name not in {*used, *archived, *wal.ready}]
+    can_fill = history_name(wal.timeline) in archived
     return RepairPlan(
         to_archive=(*(name for name in missing if name in wal.files), *(unused if can_fill else ())),
         # Another server may have pushed other bytes under the same name, such as the partial segment of another
@@ -121,7 +111,7 @@ def read_primary_wal(cluster: PostgresCluster, timeline: int, position: int, seg
     ready = (
         name.removesuffix(".ready") for name in os.listdir(directory / "archive_status") if name.endswith(".ready")
     )
-    forks = parse_history(read_file(directory / _history_name(timeline)))
+    forks = parse_history(read_file(directory / history_name(timeline)))
     return PrimaryWal(timeline, position, segment_size, forks, frozenset(os.listdir(directory)), frozenset(ready))
 
 
@@ -145,7 +135,3 @@ def mark_archived(cluster: PostgresCluster, names: Collection[str]) -> None:
         status = cluster.data / "pg_wal/archive_status" / name
         with suppress(FileNotFoundError):
             os.rename(f"{status}.ready", f"{status}.done")
-
-
-def _history_name(timeline: int) -> str:
-    return f"{timeline:08X}.history"

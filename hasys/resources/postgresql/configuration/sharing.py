@@ -282,7 +282,7 @@ class ConfigSharing:
 
     async def _query_primary(self, primary: Peer) -> Publication | None:
         context = self._context
-        text = await remote_primary_queries.query_text(context.cluster, primary, context.password, STORED_TEXT_QUERY)
+        text = await remote_primary_queries.query_value(context.cluster, primary, context.password, STORED_TEXT_QUERY)
         found, installed = Publication.decrypt(text, context.password), (await self._load_state()).publication
         if found is not None and installed is not None and installed.node == primary.name and installed.includes(found):
             return installed  # The primary was restored from a backup, and is about to store its files again.

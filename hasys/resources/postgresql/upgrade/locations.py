@@ -72,11 +72,6 @@ def tablespace_links(data: Path) -> dict[str, Path]:
     return {link.name: link.parent / link.readlink() for link in links}
 
 
-def version_dirs(tablespace: Path, version: int) -> list[Path]:
-    """Return the subdirectory that a major version uses in a tablespace, if it exists."""
-    return sorted(tablespace.glob(f"PG_{version}_*"))
-
-
 def beside(directory: Path, suffix: str) -> Path:
     """Return the path next to ``directory`` whose name ends in ``suffix``."""
     return directory.with_name(f"{directory.name}.{suffix}")

@@ -11,6 +11,7 @@ from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.program_directories import find_bin_dir
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.restore.staging_area import version_directories
 from hasys.resources.postgresql.upgrade import catalog_facts, configuration, locations, marker, tools
 from hasys.resources.postgresql.upgrade.catalog_facts import CatalogFacts
 from hasys.resources.postgresql.upgrade.locations import Locations
@@ -111,7 +112,7 @@ def restore_control_file(old: PostgresCluster) -> None:
 def remove_files(instance: Locations, tablespaces: Iterable[Path]) -> None:
     """Remove the directories of an instance, its part of each tablespace, and hasys's files beside it."""
     for tablespace in tablespaces:
-        for directory in locations.version_dirs(tablespace, instance.version):
+        for directory in version_directories(tablespace, instance.version):
             tools.remove_tree(directory)
     for directory in (*instance.directories, *(locations.beside(instance.data, s) for s in locations.STATE_SUFFIXES)):
         tools.remove_tree(directory)

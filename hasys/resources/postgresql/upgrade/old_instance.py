@@ -20,6 +20,7 @@ from hasys.resources.postgresql.configuration.syntax import split_lines
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME, PostgresCluster, find_cluster
 from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.restore.staging_area import version_directories
 from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.postgresql.slots.files import remove_all_slots
 from hasys.resources.postgresql.upgrade import configuration, locations, marker, new_instance, tools
@@ -185,7 +186,7 @@ def _remove_server_files(old: PostgresCluster, state: UpgradeMarker) -> None:
 
 
 def _move_version_dirs(old: PostgresCluster, source: Path, target: Path) -> None:
-    for directory in locations.version_dirs(source, old.version):
+    for directory in version_directories(source, old.version):
         data_directories.ensure_private_dir(target, old.user)
         directory.rename(target / directory.name)
         for changed in (target, target.parent, source):

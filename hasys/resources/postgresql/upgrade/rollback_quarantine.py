@@ -12,6 +12,7 @@ from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import data_copy_for_admin_inspection, data_directories
 from hasys.resources.postgresql.program_directories import find_bin_dir
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
+from hasys.resources.postgresql.restore.staging_area import version_directories
 from hasys.resources.postgresql.upgrade import locations
 from hasys.resources.postgresql.upgrade.marker import UpgradeMarker
 from hasys.util.quarantine import NoSpace, Origin
@@ -63,7 +64,7 @@ def _sources(state: UpgradeMarker) -> dict[str, Path]:
     sources = {
         f"tablespace-{oid}/{directory.name}": directory
         for oid, tablespace in tablespaces.items()
-        for directory in locations.version_dirs(tablespace, new.version)
+        for directory in version_directories(tablespace, new.version)
     }
     sources |= {name: locations.beside(new.data, name) for name in (*locations.STATE_SUFFIXES, "hasys-logs")}
     if new.wal is not None:

@@ -8,16 +8,15 @@ from hasys.resources.postgresql.backup.archive_repair import (
     PrimaryWal,
     RepairPlan,
     plan_repair,
-    segment_name,
-    segment_start,
 )
+from hasys.resources.postgresql.restore.wal_inventory import segment_name, segment_start
 from tests.unit.resources.postgresql.backup.samples import backup
 
 SIZE = 1 << 24
 
 
 def name(timeline: int, number: int) -> str:
-    return segment_name(timeline, number, SIZE)
+    return segment_name(timeline, number * SIZE, SIZE)
 
 
 def history(timeline: int) -> str:
@@ -35,8 +34,8 @@ SEGMENTS = [name(2, 3), name(2, 4), name(5, 5), name(5, 6)]
 
 
 def test_segment_names_depend_on_the_segment_size() -> None:
-    assert segment_name(2, 0x101, SIZE) == "000000020000000100000001"
-    assert segment_name(2, 0x1001, 1 << 20) == "000000020000000100000001"
+    assert segment_name(2, 0x101 * SIZE, SIZE) == "000000020000000100000001"
+    assert segment_name(2, 0x1001 * (1 << 20), 1 << 20) == "000000020000000100000001"
     assert segment_start("000000020000000100000001", 1 << 20) == 0x1001 << 20
 
 
