@@ -29,7 +29,7 @@ from hasys.model.output_decoding import decode_output
 from hasys.node.certificates.remote_renewal import exchange_certificate
 from hasys.node.shared_witness.registry import WORKER_VARIABLE
 from hasys.util import commands, systemd
-from hasys.util.files import ensure_private_directory, sync_directory
+from hasys.util.files import ensure_private_directory, read_end, sync_directory
 from hasys.util.install_hints import DNF, detect_package_manager
 from hasys.util.waiting import Attempts
 
@@ -137,7 +137,7 @@ class Job:
             has_rebooted=self._directory.exists() and not is_same_boot,
             needs_reboot=is_reboot_required(can_query_dnf=bool(status) and is_same_boot),
             log_file=str(log_file),
-            output=_read_end(log_file),
+            output=decode_output(read_end(log_file, _REPORTED_OUTPUT_BYTES)),
         )
 
     def _has_unit_ended(self) -> bool:
@@ -171,12 +171,3 @@ def _is_shutdown_pending(start_marker: Path) -> bool:
 
 def _query(*command: str) -> str:
     return commands.run(command, timeout=_QUERY_TIMEOUT_SECONDS, check=False).stdout.strip()
-
-
-def _read_end(file: Path) -> str:
-    try:
-        with file.open("rb") as stream:
-            stream.seek(max(0, stream.seek(0, os.SEEK_END) - _REPORTED_OUTPUT_BYTES))
-            return decode_output(stream.read())
-    except FileNotFoundError:
-        return ""

@@ -45,6 +45,19 @@ def read_or_empty(path: Path) -> bytes:
         return b""
 
 
+def read_end(path: Path, max_bytes: int) -> bytes:
+    """Return the last bytes of a file, or none if it does not exist. May raise ``OSError``."""
+    with suppress(FileNotFoundError), path.open("rb") as file:
+        file.seek(max(0, file.seek(0, os.SEEK_END) - max_bytes))
+        return file.read(max_bytes)
+    return b""
+
+
+def nearest_existing(path: Path) -> Path:
+    """Return the path if it exists, or else its nearest ancestor that does."""
+    return next(candidate for candidate in (path, *path.parents) if candidate.exists())
+
+
 def replace_file(
     path: Path,
     content: bytes,

@@ -24,7 +24,7 @@ from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
 from hasys.model.value_class import value_class
 from hasys.util import commands
-from hasys.util.files import replace_file, sync_directory
+from hasys.util.files import nearest_existing, replace_file, sync_directory
 
 MAX_RESERVE_BYTES = 1 << 30
 """A copy leaves 5 % of the file system free, up to this many bytes, so that it never fills the disk of a service."""
@@ -80,7 +80,7 @@ class Quarantine:
         continues with the same entry. Raises :class:`NoSpace` before it changes anything, and ``OSError``.
         """
         present = {name: path for name, path in sources.items() if os.path.lexists(path)}
-        device = _nearest_existing_ancestor(parent).stat().st_dev
+        device = nearest_existing(parent).stat().st_dev
         entry = self.begin(origin, parent, sum(disk_usage(p) for p in present.values() if p.lstat().st_dev != device))
         for name, source in present.items():
             target = _unused_name(entry.location / name)
@@ -230,7 +230,7 @@ def check_space(parent: Path, needed: int, source: str) -> None:
 
 def has_space(directory: Path, needed: int) -> bool:
     """Return whether ``needed`` bytes fit on the file system of ``directory`` and leave the reserve free."""
-    usage = shutil.disk_usage(_nearest_existing_ancestor(directory))
+    usage = shutil.disk_usage(nearest_existing(directory))
     return not needed or usage.free >= needed + min(usage.total // 20, MAX_RESERVE_BYTES)
 
 
@@ -274,7 +274,7 @@ def copy_tree(source: Path, target: Path) -> None:
 
 def can_link(source: Path, target: Path) -> bool:
     """Return whether the two paths, which need not exist yet, are on the same file system."""
-    return len({_nearest_existing_ancestor(path).stat().st_dev for path in (source, target)}) == 1
+    return len({nearest_existing(path).stat().st_dev for path in (source, target)}) == 1
 
 
 def link_tree(source: Path, target: Path, exclude: Collection[str] = ()) -> None:
@@ -321,10 +321,6 @@ def _unused_name(path: Path) -> Path:
         number += 1
         candidate = path.with_name(f"{path.name}.{number}")
     return candidate
-
-
-def _nearest_existing_ancestor(path: Path) -> Path:
-    return next(candidate for candidate in (path, *path.parents) if candidate.exists())
 
 
 def _new_id() -> str:

@@ -6,11 +6,10 @@ it when the command has ended. All functions block and may raise ``OSError``.
 
 from __future__ import annotations
 
-import os
 import shutil
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 from google.protobuf.message import DecodeError
@@ -19,7 +18,7 @@ from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.output_decoding import decode_output
 from hasys.model.task_states import EXPIRED, INTERRUPTED, RUNNING, UNFINISHED, WAITING
 from hasys.portable import files as portable_files
-from hasys.util.files import create_and_sync_file, ensure_private_directory, replace_file, sync_directory
+from hasys.util.files import create_and_sync_file, ensure_private_directory, read_end, replace_file, sync_directory
 from hasys.v1 import api_pb2 as api
 
 APPROVAL_SECONDS = 3600
@@ -73,9 +72,9 @@ class TaskDirectory:
 
     def add_results(self, task: api.Task) -> None:
         """Add the command's output and, if it has ended, the list of its files."""
-        task.output = _read_end(self.output_file, MAX_OUTPUT_BYTES)
-        task.errors = _read_end(self.errors_file, MAX_ERROR_BYTES)
-        task.join_command = _read_end(self.join_file, MAX_ERROR_BYTES)
+        task.output = decode_output(read_end(self.output_file, MAX_OUTPUT_BYTES))
+        task.errors = decode_output(read_end(self.errors_file, MAX_ERROR_BYTES))
+        task.join_command = decode_output(read_end(self.join_file, MAX_ERROR_BYTES))
         if task.state not in UNFINISHED:
             task.files.extend(api.TaskFile(name=file.name, size=file.stat().st_size) for file in self._result_files())
 
@@ -146,10 +145,3 @@ def prune(root: Path) -> None:
     kept = {directory.path for directory, _ in tasks} - {directory.path for directory, _ in finished[KEPT_TASKS:]}
     for path in set(root.iterdir() if root.is_dir() else ()) - kept:
         shutil.rmtree(path, ignore_errors=True)
-
-
-def _read_end(file: Path, limit: int) -> str:
-    with suppress(FileNotFoundError), file.open("rb") as stream:
-        stream.seek(max(0, stream.seek(0, os.SEEK_END) - limit))
-        return decode_output(stream.read(limit))
-    return ""

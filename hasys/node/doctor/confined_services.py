@@ -13,6 +13,7 @@ from pathlib import Path
 from hasys.linux.procfs import read_value
 from hasys.model.protected_paths import is_within
 from hasys.util import commands, systemd
+from hasys.util.files import read_end
 from hasys.v1 import objects_pb2 as pb
 
 AUDIT_LOG = Path("/var/log/audit/audit.log")
@@ -85,9 +86,8 @@ def recent_denials() -> list[dict[str, str]]:
 
 def read_audit_log(max_bytes: int) -> str:
     """Return the end of auditd's log, or an empty string if it cannot be read."""
-    with suppress(OSError), AUDIT_LOG.open("rb") as log:
-        log.seek(max(0, log.seek(0, os.SEEK_END) - max_bytes))
-        return log.read().decode(errors="replace")
+    with suppress(OSError):
+        return read_end(AUDIT_LOG, max_bytes).decode(errors="replace")
     return ""
 
 

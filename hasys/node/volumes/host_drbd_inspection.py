@@ -19,6 +19,7 @@ from hasys.model.drbd_status import Volume, major_version
 from hasys.model.drbd_volume_config import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 from hasys.model.errors import Refused
 from hasys.util import commands
+from hasys.util.files import nearest_existing
 from hasys.util.install_hints import DNF, install_command
 
 DRBD_CONFIG_DIR = Path("/etc/drbd.d")
@@ -214,7 +215,7 @@ def size_of(path: str) -> int:
 
 def check_free_space(size: int, directory: Path) -> None:
     """Raise :class:`Refused` if writing ``size`` bytes to ``directory`` would leave too little free space."""
-    existing = next(path for path in (directory, *directory.parents) if path.exists())
+    existing = nearest_existing(directory)
     stats = os.statvfs(existing)
     free = max(stats.f_bavail - stats.f_blocks // RESERVE_DIVISOR, 0) * stats.f_frsize
     if size > free:

@@ -8,6 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.util.files import nearest_existing
+
 MIN_KEEP_BYTES = 1 << 30
 """The amount that is retained for absent replicas even if it exceeds a tenth of the file system."""
 
@@ -37,7 +39,7 @@ class WalSpace:
 def measure_wal_space(data: Path) -> WalSpace:
     """Measure the file system of pg_wal, which may differ from the data directory's. Raise ``OSError`` on failure."""
     wal = data / "pg_wal"
-    usage = shutil.disk_usage(next(path for path in (wal, *wal.parents) if path.exists()))
+    usage = shutil.disk_usage(nearest_existing(wal))
     used = 0
     for name in os.listdir(wal) if wal.exists() else ():
         with suppress(FileNotFoundError):  # A checkpoint has removed or recycled the segment.

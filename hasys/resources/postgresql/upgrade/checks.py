@@ -19,6 +19,7 @@ from hasys.resources.postgresql.upgrade import catalog_facts, locations, marker,
 from hasys.resources.postgresql.upgrade.catalog_facts import CatalogFacts
 from hasys.resources.postgresql.upgrade.locations import Locations
 from hasys.resources.postgresql.upgrade.tools import ToolFailed, Workspace
+from hasys.util.files import nearest_existing
 from hasys.util.quarantine import has_space
 
 LOGICAL_STATE_VERSION = 17
@@ -114,7 +115,7 @@ def _check_logical_slots(facts: CatalogFacts, old_version: int, *, accept_slot_l
 def check_space(directory: Path, needed: int) -> None:
     """Raise ``PermanentError`` unless a copy of the database fits where ``directory`` would be created."""
     if not has_space(directory, needed):
-        existing = locations.nearest_existing(directory)
+        existing = nearest_existing(directory)
         raise PermanentError(
             msg(
                 "major_upgrade.no_space",

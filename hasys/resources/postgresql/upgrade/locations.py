@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
+from hasys.util.files import nearest_existing
 
 STATE_SUFFIXES = ("hasys", "hasys-config", "settings", "unlogged")
 """The suffixes of the files in which hasys keeps the state of an instance, beside its data directory."""
@@ -75,10 +76,6 @@ def tablespace_links(data: Path) -> dict[str, Path]:
 def beside(directory: Path, suffix: str) -> Path:
     """Return the path next to ``directory`` whose name ends in ``suffix``."""
     return directory.with_name(f"{directory.name}.{suffix}")
-
-
-def nearest_existing(path: Path) -> Path:
-    return next(candidate for candidate in (path, *path.parents) if candidate.exists())
 
 
 def is_same_file_system(first: Path, second: Path) -> bool:
