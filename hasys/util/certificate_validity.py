@@ -10,14 +10,17 @@ import datetime
 import ipaddress
 import math
 import time
+from collections.abc import Callable
 from functools import lru_cache
 from pathlib import Path
+from typing import TypeVar
 
 from hasys.model import key_generation
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
 
+_Field = TypeVar("_Field")
 EXPIRY_WARNING_SECONDS = 60 * 86_400.0
 """How long before a certificate expires the warnings begin."""
 _VERSION, _UTC_TIME = 0xA0, 0x17
@@ -40,14 +43,7 @@ class Validity:
 
 def read_validity(certificate: Path) -> Validity:
     """Return the validity period of a PEM certificate. Raise ``ConfigRefused``, naming the file, on failure."""
-    try:
-        return _parse_validity(certificate.read_bytes())
-    except OSError as e:
-        raise ConfigRefused(f"{certificate}: {e.strerror}") from None
-    except (ValueError, IndexError):
-        raise ConfigRefused(
-            msg("certificate_file.not_pem", "{path}: not a PEM certificate", path=certificate)
-        ) from None
+    return _read(certificate, _parse_validity)
 
 
 def read_names(certificate: Path) -> set[str]:
@@ -76,8 +72,12 @@ def read_names(certificate: Path) -> set[str]:
 
 def read_key_generation(certificate: Path) -> int:
     """Return the key generation (:mod:`hasys.model.key_generation`) of a PEM certificate. Raise ``ConfigRefused``."""
+    return _read(certificate, _parse_key_generation)
+
+
+def _read(certificate: Path, parse: Callable[[bytes], _Field]) -> _Field:
     try:
-        return _parse_key_generation(certificate.read_bytes())
+        return parse(certificate.read_bytes())
     except OSError as e:
         raise ConfigRefused(f"{certificate}: {e.strerror}") from None
     except (ValueError, IndexError):
