@@ -27,13 +27,13 @@ from hasys.directories.fuse import mount
 
 SERVER_SCRIPT = """
 import os, sys
-from hasys.directories.fs import syscalls
 from hasys.directories.fs.shared_fuse_handler_state import NullReplicator
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.fs.filesystem import FuseFileSystem
 from hasys.directories.fs.tree import Tree
 from hasys.directories.fuse.event_loop import EventLoop
-syscalls.raise_priority()
+from hasys.linux.priority import raise_priority
+raise_priority()
 loop = EventLoop()
 disk = DiskStore(Tree(os.open(sys.argv[1], os.O_RDONLY | os.O_DIRECTORY)), loop)
 file_system = FuseFileSystem(sys.argv[1], disk, NullReplicator(disk), loop, loop.stop)

@@ -13,9 +13,9 @@ import socket
 import sys
 from pathlib import Path
 
-from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.paths import spare_socket_path
 from hasys.directories.worker.process import Worker
+from hasys.linux.priority import raise_priority
 from hasys.util.files import ensure_private_directory
 
 EXIT_ALREADY_RUNNING = 3
@@ -40,7 +40,7 @@ def main() -> int:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return EXIT_ALREADY_RUNNING
-    fs_syscalls.raise_priority()
+    raise_priority()  # Applications on this or another node wait for this process.
     sys.setswitchinterval(_SWITCH_INTERVAL_SECONDS)
     hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))

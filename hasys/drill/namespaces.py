@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import os
 
+from hasys.linux.syscalls import call_libc
 from hasys.model.coded_messages import msg
 
 NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET = (
@@ -21,7 +22,7 @@ _PIVOT_ROOT_NUMBERS = {"x86_64": 155, "aarch64": 41, "riscv64": 41, "ppc64le": 2
 
 def unshare(flags: int) -> None:
     """Move this process into new namespaces. :data:`NEWPID` applies to its future children instead."""
-    _call_libc("unshare", flags)
+    call_libc("unshare", flags)
 
 
 def unshare_mounts() -> None:
@@ -45,7 +46,7 @@ def mount(source: str, mount_point: str, type: str, flags: int = 0, options: str
         ctypes.c_ulong(flags),
         os.fsencode(options),
     )
-    _call_libc("mount", *arguments, filename=source if flags & BIND else mount_point)
+    call_libc("mount", *arguments, filename=source if flags & BIND else mount_point)
 
 
 def bind(source: str, mount_point: str, flags: int = 0) -> None:
@@ -57,7 +58,7 @@ def bind(source: str, mount_point: str, flags: int = 0) -> None:
 
 def unmount(mount_point: str) -> None:
     """Detach a mount from this mount table immediately. Files that are open in it remain usable."""
-    _call_libc("umount2", os.fsencode(mount_point), _DETACH | _NOFOLLOW, filename=mount_point)
+    call_libc("umount2", os.fsencode(mount_point), _DETACH | _NOFOLLOW, filename=mount_point)
 
 
 def pivot_root(directory: str) -> None:
@@ -72,18 +73,11 @@ def pivot_root(directory: str) -> None:
                 machine=os.uname().machine,
             )
         )
-    _call_libc("syscall", number, b".", b".")
-    _call_libc("umount2", b".", _DETACH)
+    call_libc("syscall", number, b".", b".")
+    call_libc("umount2", b".", _DETACH)
     os.chdir("/")
 
 
 def set_parent_death_signal(signal: int) -> None:
     """Have the kernel send ``signal`` to this process when its parent exits or is killed."""
-    _call_libc("prctl", _PR_SET_PDEATHSIG, signal, 0, 0, 0)
-
-
-def _call_libc(function: str, *arguments: object, filename: str | None = None) -> None:
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc[function](*arguments) < 0:
-        error_code = ctypes.get_errno()
-        raise OSError(error_code, os.strerror(error_code), filename)
+    call_libc("prctl", _PR_SET_PDEATHSIG, signal, 0, 0, 0)

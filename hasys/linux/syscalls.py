@@ -22,12 +22,12 @@ def pidfd_open(pid: int) -> int:
     """Return a descriptor for the process, which never refers to another process even if the PID is reused."""
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
-    return _call_libc("syscall", _PIDFD_OPEN, pid, 0)
+    return call_libc("syscall", _PIDFD_OPEN, pid, 0)
 
 
 def pidfd_getfd(pidfd: int, descriptor: int) -> int:
     """Return a duplicate of a descriptor of another process."""
-    return _call_libc("syscall", _PIDFD_GETFD, pidfd, descriptor, 0)
+    return call_libc("syscall", _PIDFD_GETFD, pidfd, descriptor, 0)
 
 
 def pidfd_send_signal(pidfd: int, signum: int) -> None:
@@ -35,14 +35,14 @@ def pidfd_send_signal(pidfd: int, signum: int) -> None:
     if hasattr(signal, "pidfd_send_signal"):
         signal.pidfd_send_signal(pidfd, signum)
     else:
-        _call_libc("syscall", _PIDFD_SEND_SIGNAL, pidfd, signum, 0, 0)
+        call_libc("syscall", _PIDFD_SEND_SIGNAL, pidfd, signum, 0, 0)
 
 
 def memfd_create(name: str) -> int:
     """Create an in-memory file that is freed when its last descriptor is closed."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
-    return _call_libc("memfd_create", name.encode(), _MFD_CLOEXEC)
+    return call_libc("memfd_create", name.encode(), _MFD_CLOEXEC)
 
 
 def spawn(program: str, command: Sequence[str], environment: Mapping[str, str], **options: Any) -> int:
@@ -53,11 +53,12 @@ def spawn(program: str, command: Sequence[str], environment: Mapping[str, str], 
         return os.posix_spawn(_SETSID, [_SETSID, program, *command[1:]], environment, **options)
 
 
-def _call_libc(function: str, *arguments: int | bytes) -> int:
+def call_libc(function: str, *arguments: object, filename: str | None = None) -> int:
+    """Call a function of the C library and return its result. Raises ``OSError`` if that is negative."""
     import ctypes  # imported lazily because it costs memory
 
     libc = ctypes.CDLL(None, use_errno=True)
     result = int(libc[function](*(ctypes.c_long(a) if isinstance(a, int) else a for a in arguments)))
     if result < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), filename)
     return result

@@ -26,7 +26,6 @@ NOREPLACE, EXCHANGE = 1, 2
 _UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
 _PR_SET_SECUREBITS, _NO_SETUID_FIXUP = 28, 1 << 2
 _PR_SET_IO_FLUSHER = 57
-_PRIORITY = -10
 _CAPABILITIES_3, _SYS_RESOURCE = 0x20080522, 1 << 24
 _DIRENT = Struct("=QqHB")
 _GET_FLAGS, _SET_FLAGS = 0x80086601, 0x40086602
@@ -261,19 +260,6 @@ def read_directory(directory: int, start: int, size: int) -> Iterator[tuple[int,
             offset += length
         if size or not count:
             return
-
-
-def raise_priority() -> None:
-    """Raise the CPU priority of this process, because applications on this or another node wait for it.
-
-    With autogroups (see ``sched(7)``), a nice value counts only within a session, so the session's value is set as
-    well.
-    """
-    with suppress(PermissionError):
-        os.setpriority(os.PRIO_PROCESS, 0, _PRIORITY)
-    if os.getsid(0) == os.getpid():
-        with suppress(OSError), open("/proc/self/autogroup", "w", encoding="ascii") as file:
-            file.write(str(_PRIORITY))
 
 
 def enable_impersonation() -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from hasys.directories.fuse.protocol import MAX_IO_BYTES
 from hasys.linux import procfs, selinux
+from hasys.linux.syscalls import call_libc
 from hasys.model import mount_table as model_mount_table
 from hasys.model.coded_messages import msg
 
@@ -117,12 +118,3 @@ def mount_table() -> tuple[model_mount_table.Mount, ...]:
     return model_mount_table.parse_mountinfo(
         Path(model_mount_table.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape")
     )
-
-
-def call_libc(function: str, *arguments: object) -> int:
-    """Call a function of the C library and return its result. Raises ``OSError`` if that is negative."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    result: int = libc[function](*arguments)
-    if result < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return result

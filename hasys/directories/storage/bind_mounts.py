@@ -16,8 +16,8 @@ from contextlib import contextmanager
 from struct import pack
 from typing import TypeVar
 
-from hasys.directories.fuse.mount import call_libc
 from hasys.linux.procfs import mount_id_at
+from hasys.linux.syscalls import call_libc
 
 T = TypeVar("T")
 _READONLY, _REMOUNT, _BIND, _PRIVATE = 1, 32, 4096, 1 << 18

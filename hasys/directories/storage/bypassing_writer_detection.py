@@ -16,6 +16,7 @@ from hasys.model import mount_table as model_mount_table
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.directory_exclusions import Excluded, directory_exclusion, parse_exclusions
 from hasys.model.mount_table import Mount
+from hasys.model.protected_paths import is_within
 from hasys.model.value_class import value_class
 
 MAX_NAMED_PROCESSES = 3
@@ -71,7 +72,7 @@ def describe_bind_mounts(directories: Mapping[str, Collection[str]], table: Sequ
     for path, exclude in directories.items():
         location = _Location.from_mount_table(path, exclude, local_mounts)
         for m in local_mounts:
-            visible = model_mount_table.mount_at(local_mounts, m.point) is m and not _is_within(m.point, path)
+            visible = model_mount_table.mount_at(local_mounts, m.point) is m and not is_within(m.point, path)
             if location is not None and visible and location.is_bypassed_by(m):
                 source = f"{path}{m.root.rstrip('/').removeprefix(location.root)}"
                 return msg(
@@ -98,7 +99,7 @@ class _Location:
 
     @staticmethod
     def from_mount_table(path: str, exclude: Collection[str], table: Sequence[Mount]) -> _Location | None:
-        containing = [m for m in table if _is_within(path, m.point) and m.source.partition(":")[0] != _SOURCE_PREFIX]
+        containing = [m for m in table if is_within(path, m.point) and m.source.partition(":")[0] != _SOURCE_PREFIX]
         if not containing:
             return None
         mount = max(containing, key=lambda m: len(m.point))
@@ -107,19 +108,15 @@ class _Location:
 
     def is_bypassed_by(self, other: Mount) -> bool:
         """Return whether a mount gives write access to replicated files even after the worker has mounted over them."""
-        if not other.writable or other.device != self.mount.device or not _is_within(other.root, self.root):
+        if not other.writable or other.device != self.mount.device or not is_within(other.root, self.root):
             return False
         relative_path = other.root.removeprefix(self.root)
         if isinstance(directory_exclusion(parse_exclusions(self.exclude), relative_path), Excluded):
             return False
         # Propagation repeats the worker's mount on the directory itself. It never reaches a mount of a subdirectory,
         # unless that lies below the directory's own path and is covered with it.
-        covered = other.root.rstrip("/") == self.root or _is_within(other.point, self.path)
+        covered = other.root.rstrip("/") == self.root or is_within(other.point, self.path)
         return not (covered and other.peer_groups & self.mount.peer_groups)
-
-
-def _is_within(path: str, directory: str) -> bool:
-    return f"{path.rstrip('/')}/".startswith(f"{directory.rstrip('/')}/")
 
 
 def _bypassing_containers(location: _Location, local_mounts: Sequence[Mount]) -> list[HolderProcess]:

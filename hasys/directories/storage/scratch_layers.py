@@ -20,9 +20,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from hasys.directories.fuse import mount as fuse
 from hasys.directories.storage import standby_read_only_mount
 from hasys.linux import selinux
+from hasys.linux.syscalls import call_libc
 from hasys.model.value_class import value_class
 from hasys.util import dataclass_json
 from hasys.util.package_holds import PackageHolds
@@ -65,7 +65,7 @@ class Layer:
 
     def discard(self) -> None:
         """Free the memory of the layer, which must have been detached. Raises ``OSError``."""
-        fuse.call_libc("umount2", os.fsencode(self.storage), _DETACH)
+        call_libc("umount2", os.fsencode(self.storage), _DETACH)
         self.storage.rmdir()
 
 
@@ -163,4 +163,4 @@ def _differs(file: Path, original: Path) -> bool:
 
 def _mount(source: str, path: Path | str, file_system: str, options: str) -> None:
     arguments = source.encode(), os.fsencode(path), file_system.encode(), ctypes.c_ulong(0), os.fsencode(options)
-    fuse.call_libc("mount", *arguments)
+    call_libc("mount", *arguments)

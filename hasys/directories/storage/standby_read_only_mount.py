@@ -18,6 +18,7 @@ from contextlib import suppress
 from hasys.directories.fuse import mount as fuse
 from hasys.directories.storage import bind_mounts, incarnation
 from hasys.linux import selinux
+from hasys.linux.syscalls import call_libc
 from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
@@ -62,7 +63,7 @@ def has_scratch_layer(path: str) -> bool:
 def detach_scratch_layer(path: str) -> None:
     """Remove the scratch layer at the path, if there is one. Raises ``OSError``."""
     if has_scratch_layer(path):
-        fuse.call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
+        call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
 
 
 def _is_scratch_layer(mount: Mount | None) -> bool:
@@ -144,7 +145,7 @@ def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> N
         elif top.type.startswith("fuse"):
             fuse.force_unmount(path)
         else:
-            fuse.call_libc("umount2", path.encode(), _DETACH | _NOFOLLOW)
+            call_libc("umount2", path.encode(), _DETACH | _NOFOLLOW)
 
 
 def unmount_in_namespace(path: str) -> None:
@@ -155,7 +156,7 @@ def unmount_in_namespace(path: str) -> None:
     for _ in range(16):
         if _find_hasys_mount(path) is None:
             return
-        fuse.call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
+        call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
 
 
 def check_replicable(path: str, own_paths: Iterable[str] = ()) -> None:
@@ -270,4 +271,4 @@ def _covers_view(mount: Mount) -> bool:
 
 
 def _mount(source: str, path: str, type: str, flags: int, options: str) -> None:
-    fuse.call_libc("mount", source.encode(), os.fsencode(path), type.encode(), ctypes.c_ulong(flags), options.encode())
+    call_libc("mount", source.encode(), os.fsencode(path), type.encode(), ctypes.c_ulong(flags), options.encode())

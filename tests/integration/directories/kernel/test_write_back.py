@@ -19,6 +19,7 @@ import pytest
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role
 from hasys.directories.fuse import mount
+from hasys.linux.syscalls import call_libc
 from tests.support.directories.environment import (
     BIND_LOW_PORTS,
     CAPABILITY,
@@ -104,7 +105,7 @@ def msync(path: Path) -> None:
     with path.open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapping:
         mapping[:1] = b"m"
         # mmap.flush() would block all other threads of the test.
-        mount.call_libc("msync", ctypes.byref(ctypes.c_char.from_buffer(mapping)), ctypes.c_size_t(1), MS_SYNC)
+        call_libc("msync", ctypes.byref(ctypes.c_char.from_buffer(mapping)), ctypes.c_size_t(1), MS_SYNC)
 
 
 def fsync_removed(path: Path) -> None:
