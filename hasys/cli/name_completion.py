@@ -32,12 +32,24 @@ def fetch_object_names(ctx: click.Context, kinds: Iterable[str], group: str = ""
     return []
 
 
-class ObjectNameParam(click.ParamType[str]):
-    """A click parameter type for the name of an object of one kind, written as ``web`` or ``group/web``."""
+class CompletedNameParam(click.ParamType[str]):
+    """A click parameter type that accepts any text, and completes the names of the objects of one kind."""
 
-    def __init__(self, kind: str) -> None:
+    def __init__(self, kind: str, name: str = "") -> None:
         self.kind = kind
-        self.name = kind.lower()
+        self.name = name or kind.lower()
+
+    def shell_complete(
+        self, ctx: click.Context, param: click.Parameter, incomplete: str
+    ) -> list[click.shell_completion.CompletionItem]:
+        """Return the names that start with ``incomplete``."""
+        from click.shell_completion import CompletionItem
+
+        return [CompletionItem(name) for name in fetch_object_names(ctx, [self.kind]) if name.startswith(incomplete)]
+
+
+class ObjectNameParam(CompletedNameParam):
+    """A click parameter type for the name of an object of one kind, written as ``web`` or ``group/web``."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """Return the name without its kind prefix."""
@@ -52,14 +64,6 @@ class ObjectNameParam(click.ParamType[str]):
                 ctx,
             )
         return name
-
-    def shell_complete(
-        self, ctx: click.Context, param: click.Parameter, incomplete: str
-    ) -> list[click.shell_completion.CompletionItem]:
-        """Return the names that start with ``incomplete``."""
-        from click.shell_completion import CompletionItem
-
-        return [CompletionItem(name) for name in fetch_object_names(ctx, [self.kind]) if name.startswith(incomplete)]
 
 
 class DatabaseNameParam(ObjectNameParam):

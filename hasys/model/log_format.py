@@ -17,10 +17,11 @@ def escape_to_one_line(text: str) -> str:
     """Return the text with line breaks, control characters and other unprintable characters escaped."""
     if text.isprintable():
         return text
-    return transform_keeping_codes(text, _escape_unprintable)
+    return transform_keeping_codes(text, escape_unprintable)
 
 
-def _escape_unprintable(text: str) -> str:
+def escape_unprintable(text: str) -> str:
+    """Escape undecodable bytes, and the control characters with which a foreign text could rewrite the screen."""
     return "".join(c if c.isprintable() else c.encode("unicode_escape", "replace").decode("ascii") for c in text)
 
 

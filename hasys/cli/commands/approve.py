@@ -17,6 +17,7 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, NotFound, Refused, TimedOut
+from hasys.model.log_format import escape_unprintable
 from hasys.model.task_states import RUNNING, SUCCEEDED, WAITING, describe_not_waiting
 from hasys.util.waiting import Attempts
 from hasys.v1 import api_pb2 as api
@@ -58,8 +59,8 @@ def approve(code: str | None, reject: bool, yes: bool) -> None:
 
 def describe(task: api.Task) -> Iterator[str]:
     """Yield everything that determines what the task does. The requester's texts cannot hide or imitate other lines."""
-    yield msg("cli_approve.requester", "Requested by: {actor}", actor=_escape(task.actor))
-    yield msg("cli_approve.title", "Description by the requester: {title}", title=_escape(task.spec.title))
+    yield msg("cli_approve.requester", "Requested by: {actor}", actor=escape_unprintable(task.actor))
+    yield msg("cli_approve.title", "Description by the requester: {title}", title=escape_unprintable(task.spec.title))
     if task.spec.input:
         yield msg("cli_approve.input", "Standard input:")
         yield from _quote(task.spec.input)
@@ -99,16 +100,11 @@ def _diff_with_base(spec: api.TaskSpec) -> list[str]:
 
 
 def _command_line(task: api.Task) -> str:
-    return _escape(shlex.join(["hasys", *task.spec.arguments]))
+    return escape_unprintable(shlex.join(["hasys", *task.spec.arguments]))
 
 
 def _quote(text: str) -> Iterator[str]:
-    return (f"  | {_escape(line)}" for line in text.removesuffix("\n").split("\n"))
-
-
-def _escape(text: str) -> str:
-    """Replace control characters, with which a requester could rewrite the screen."""
-    return "".join(character if character.isprintable() else ascii(character)[1:-1] for character in text)
+    return (f"  | {escape_unprintable(line)}" for line in text.removesuffix("\n").split("\n"))
 
 
 def _confirm() -> None:
@@ -160,7 +156,7 @@ def _print_waiting(tasks: list[api.Task]) -> None:
     if not tasks:
         echo(msg("cli_approve.none_waiting", "No task is waiting for approval."))
     for task in tasks:
-        click.echo(f"{task.id}  {task.node}  {_escape(task.actor)}  {_command_line(task)}")
+        click.echo(f"{task.id}  {task.node}  {escape_unprintable(task.actor)}  {_command_line(task)}")
 
 
 async def _approve_and_follow(cluster: ClusterClient, task: api.Task) -> None:

@@ -13,7 +13,7 @@ from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.lazy_group import PartlyLazyGroup
-from hasys.cli.name_completion import fetch_object_names
+from hasys.cli.name_completion import CompletedNameParam
 from hasys.cli.output.printing import (
     TimeFormatter,
     make_time_formatter,
@@ -33,22 +33,6 @@ TIMEOUT_MARGIN_SECONDS = 10.0
 """How much longer than the comparison's own timeout the client waits for the result."""
 
 
-class DirectoryNameParam(click.ParamType[str]):
-    """The name of a replicated directory: ``GROUP/NAME``, or ``NAME`` if that is unique.
-
-    Completion queries the cluster.
-    """
-
-    name = "directory"
-
-    def shell_complete(
-        self, ctx: click.Context, param: click.Parameter, incomplete: str
-    ) -> list[click.shell_completion.CompletionItem]:
-        from click.shell_completion import CompletionItem
-
-        return [CompletionItem(n) for n in fetch_object_names(ctx, ["ReplicatedDirectory"]) if n.startswith(incomplete)]
-
-
 @click.group("directory", cls=PartlyLazyGroup, table={"relabel": ("hasys.cli.commands.directory_relabel", "relabel")})
 def directory() -> None:
     """Inspect and verify replicated directories.
@@ -58,7 +42,7 @@ def directory() -> None:
 
 
 @directory.command()
-@click.argument("name", type=DirectoryNameParam(), default="", metavar="[GROUP/]NAME")
+@click.argument("name", type=CompletedNameParam("ReplicatedDirectory", "directory"), default="", metavar="[GROUP/]NAME")
 @output_option("table", "json")
 @context_option
 def status(name: str, output: str) -> None:
@@ -99,7 +83,7 @@ def status(name: str, output: str) -> None:
 
 
 @directory.command()
-@click.argument("name", type=DirectoryNameParam(), metavar="[GROUP/]NAME")
+@click.argument("name", type=CompletedNameParam("ReplicatedDirectory", "directory"), metavar="[GROUP/]NAME")
 @click.option(
     "--timeout",
     type=DurationParam(),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -27,6 +26,7 @@ from hasys.model.manager_protection import DATA_DIRECTORY, MANAGER_UNIT, Manager
 from hasys.node.protection import inspection, manager_steps
 from hasys.node.protection.address import complete_address, list_local_addresses
 from hasys.node.protection.manager_inspection import inspect_manager
+from hasys.node.step_runner import require_root
 from hasys.workflows.protection import manager_protection as steps
 from hasys.workflows.protection import protect as workflow
 from hasys.workflows.protection.unprotect import plan_unprotect
@@ -59,7 +59,7 @@ def protect(
     If the manager is already protected, the command updates the units and the emergency addresses on the group's nodes.
     See 'hasys docs manager-high-availability'.
     """
-    _require_root()
+    require_root()
     if existing := run_with_client(steps.find_manager_group):
         _update(existing, address, dry_run=dry_run)
         return
@@ -92,11 +92,6 @@ def protect(
     run_with_client(lambda cluster: steps.run_on_nodes(cluster, selected, service_steps.manager_start()))
     report_redundancy(group)
     _print_addresses(check.protection)
-
-
-def _require_root() -> None:
-    if os.geteuid() != 0:
-        raise Refused(msg("volume_step.root_required", "this command requires root; run it as root or with sudo"))
 
 
 def _check_placement(plan: workflow.ProtectPlan) -> None:
@@ -194,7 +189,7 @@ def unprotect(ctx: click.Context, local: bool, dry_run: bool, yes: bool, timeout
 
     If this command is interrupted, run it again. On a node that was unreachable at the time, run it with --local.
     """
-    _require_root()
+    require_root()
     if local:
         _clean_up_this_node(dry_run=dry_run)
         return

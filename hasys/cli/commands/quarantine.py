@@ -21,6 +21,7 @@ from hasys.cli.output.printing import output_option, print_json, print_message, 
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
+from hasys.model.log_format import escape_unprintable
 from hasys.node.recovery.quarantine_access import export_entry, expose_entry_data_path, open_quarantine_index
 from hasys.util.quarantine import QuarantineEntry, disk_usage
 
@@ -141,7 +142,7 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
         )
     if files[:limit]:
         rows = [
-            (Text(_escape_unprintable(file["path"])), format_bytes(file["bytes"]), file["modified"])
+            (Text(escape_unprintable(file["path"])), format_bytes(file["bytes"]), file["modified"])
             for file in files[:limit]
         ]
         print_table(("FILE", "SIZE", "MODIFIED"), rows)
@@ -212,8 +213,3 @@ def _walk_files(data: Path) -> Iterator[dict[str, Any]]:
 
 def _format_unix_time(seconds: float) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-
-def _escape_unprintable(name: str) -> str:
-    """Escape control characters and undecodable bytes, which any application can put into a file name."""
-    return "".join(character if character.isprintable() else ascii(character)[1:-1] for character in name)

@@ -10,7 +10,7 @@ import click
 from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
-from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
+from hasys.cli.name_completion import GROUP, NODE, CompletedNameParam
 from hasys.cli.output.printing import output_option, print_message
 from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
@@ -34,24 +34,7 @@ class SizeType(click.ParamType[int]):
         return int(text[:-1]) * (1 << 10 * unit)
 
 
-class VolumeNameType(click.ParamType[str]):
-    """The name of a volume, with shell completion from the cluster."""
-
-    name = "volume"
-
-    def shell_complete(
-        self, ctx: click.Context, param: click.Parameter, incomplete: str
-    ) -> list[click.shell_completion.CompletionItem]:
-        from click.shell_completion import CompletionItem
-
-        return [
-            CompletionItem(name)
-            for name in fetch_object_names(ctx, ["ReplicatedVolume"])
-            if name.startswith(incomplete)
-        ]
-
-
-VOLUME = VolumeNameType()
+VOLUME = CompletedNameParam("ReplicatedVolume", "volume")
 DEFAULT_BACKUP_DIR = "/var/lib/hasys/set-aside"
 _GROUP_OPTION = click.option(
     "-g",
