@@ -16,6 +16,7 @@ from hasys.model.coded_messages import join_texts, msg
 from hasys.model.placement_records import Phase, ResourceState
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, has_begun_to_start, phase_of
+from hasys.placement.group_rules import sort_topologically
 from hasys.placement.maintenance import explain_maintenance
 
 RECONNECT_GRACE_SECONDS = 30.0
@@ -28,18 +29,7 @@ def sort_by_dependencies(groups: Mapping[str, Group]) -> list[str]:
     names = sorted(groups)
     if not any(group.needs for group in groups.values()):
         return names
-    order: dict[str, None] = {}
-    visited: set[str] = set()
-    stack = [(name, False) for name in reversed(names)]
-    while stack:
-        name, ready = stack.pop()
-        if ready:
-            order[name] = None
-        elif name in groups and name not in visited:
-            visited.add(name)
-            stack.append((name, True))
-            stack += [(other, False) for other in groups[name].needs]
-    return list(order)
+    return sort_topologically(names, lambda name: groups[name].needs)
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:

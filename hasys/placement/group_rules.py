@@ -9,7 +9,7 @@ Read next: :mod:`hasys.placement.rule_enforcement`, which acts on a violated rul
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.coded_messages import msg
@@ -21,6 +21,11 @@ from hasys.placement.replicated_data import data_of
 
 def sort_named_first(names: Iterable[str], groups: Mapping[str, Group]) -> list[str]:
     """Return the names in their order, except that each group comes after those that its rules name."""
+    return sort_topologically(names, lambda name: groups[name].rules.named)
+
+
+def sort_topologically(names: Iterable[str], predecessors: Callable[[str], Iterable[str]]) -> list[str]:
+    """Return the names in their order, except that each comes after its predecessors among them."""
     members = dict.fromkeys(names)
     order: dict[str, None] = {}
     visited: set[str] = set()
@@ -32,7 +37,7 @@ def sort_named_first(names: Iterable[str], groups: Mapping[str, Group]) -> list[
         elif name in members and name not in visited:
             visited.add(name)
             stack.append((name, True))
-            stack += [(other, False) for other in groups[name].rules.named]
+            stack += [(other, False) for other in predecessors(name)]
     return list(order)
 
 
