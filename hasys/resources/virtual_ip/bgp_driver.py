@@ -13,12 +13,11 @@ from collections.abc import Callable
 
 import anyio
 
-from hasys.model.coded_messages import msg
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.resources.driver import AddressTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
 from hasys.resources.virtual_ip.bgp_status import BgpStatus, ExportStatus
-from hasys.resources.virtual_ip.driver import RETRY_SECONDS
+from hasys.resources.virtual_ip.driver import RETRY_SECONDS, record_foreign_address, record_missing_address
 from hasys.v1 import objects_pb2
 
 MAX_METRIC = 4_000_000_000
@@ -113,20 +112,7 @@ class BgpAddressDriver(Driver):
         for assigned in self._assignments():
             if assigned != self.desired:
                 await self._addresses.remove(assigned)
-                message = msg(
-                    "virtual_ip.foreign_address",
-                    "{address}/{prefix} was assigned to {interface}",
-                    address=assigned.address,
-                    prefix=assigned.prefix,
-                    interface=assigned.interface,
-                )
-                self.context.record_event("ForeignAddressRemoved", message)
+                record_foreign_address(self.context, assigned)
         await self._addresses.add(self.desired, bgp_metric=metric_of(self.context.instance.epoch))
         if was_lost:
-            message = msg(
-                "virtual_ip.address_was_missing",
-                "{address} was missing from {interface}",
-                address=self.desired.address,
-                interface=self.desired.interface,
-            )
-            self.context.record_event("DriftRepaired", message)
+            record_missing_address(self.context, self.desired)

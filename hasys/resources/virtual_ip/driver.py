@@ -276,24 +276,11 @@ class VirtualIPDriver(Driver):
         for assigned in assignments:
             if assigned != self.desired:
                 await self._addresses.remove(assigned)
-                message = msg(
-                    "virtual_ip.foreign_address",
-                    "{address}/{prefix} was assigned to {interface}",
-                    address=assigned.address,
-                    prefix=assigned.prefix,
-                    interface=assigned.interface,
-                )
-                self.context.record_event("ForeignAddressRemoved", message)
+                record_foreign_address(self.context, assigned)
         if self.desired not in assignments:
             await self._addresses.add(self.desired)
             if self.condition.state is State.RUNNING:
-                missing = msg(
-                    "virtual_ip.address_was_missing",
-                    "{address} was missing from {interface}",
-                    address=self.desired.address,
-                    interface=self.desired.interface,
-                )
-                self.context.record_event("DriftRepaired", missing)
+                record_missing_address(self.context, self.desired)
             self._schedule.started_at = None
 
     def _announce_if_due(self, now: float) -> None:
@@ -354,3 +341,24 @@ def link_warning(link: Link | None) -> str:
             master=link.port_of,
         )
     return ""
+
+
+def record_foreign_address(context: DriverContext, assigned: AssignedAddress) -> None:
+    message = msg(
+        "virtual_ip.foreign_address",
+        "{address}/{prefix} was assigned to {interface}",
+        address=assigned.address,
+        prefix=assigned.prefix,
+        interface=assigned.interface,
+    )
+    context.record_event("ForeignAddressRemoved", message)
+
+
+def record_missing_address(context: DriverContext, desired: AssignedAddress) -> None:
+    message = msg(
+        "virtual_ip.address_was_missing",
+        "{address} was missing from {interface}",
+        address=desired.address,
+        interface=desired.interface,
+    )
+    context.record_event("DriftRepaired", message)
