@@ -14,7 +14,7 @@ NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET = (
 """The ``CLONE_*`` flags from linux/sched.h."""
 READONLY, NOSUID, NODEV, NOEXEC, REMOUNT, BIND = 1, 2, 4, 8, 32, 4096
 _REC, _PRIVATE, _SLAVE = 0x4000, 0x40000, 0x80000
-_DETACH, _NOFOLLOW = 2, 8
+_DETACH = 2
 _PR_SET_PDEATHSIG = 1
 _PIVOT_ROOT_NUMBERS = {"x86_64": 155, "aarch64": 41, "riscv64": 41, "ppc64le": 203, "s390x": 217}
 """The system call number for each architecture. The C library has no wrapper for pivot_root."""
@@ -54,11 +54,6 @@ def bind(source: str, mount_point: str, flags: int = 0) -> None:
     mount(source, mount_point, "", BIND)
     if flags:
         mount("none", mount_point, "", BIND | REMOUNT | flags)
-
-
-def unmount(mount_point: str) -> None:
-    """Detach a mount from this mount table immediately. Files that are open in it remain usable."""
-    call_libc("umount2", os.fsencode(mount_point), _DETACH | _NOFOLLOW, filename=mount_point)
 
 
 def pivot_root(directory: str) -> None:

@@ -62,7 +62,6 @@ class Metadata:
     name: str
     parameters: tuple[Parameter, ...] = ()
     actions: tuple[Action, ...] = ()
-    api_version: str = "1.0"
     summary: str = ""
     description: str = ""
     undeclared: frozenset[str] = frozenset()
@@ -108,7 +107,6 @@ def parse_metadata(text: str | bytes) -> Metadata:
         name=root.get("name", ""),
         parameters=tuple(_parse_parameter(element) for name, element in parameters.items() if name),
         actions=tuple(map(_parse_action, root.iterfind("actions/action"))),
-        api_version=version,
         summary=" ".join(_english_text(root, "shortdesc").split()),
         description=_english_text(root, "longdesc"),
     )

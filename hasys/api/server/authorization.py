@@ -188,7 +188,7 @@ class Authorizer:
         return ResponseFilter(caller, permissions, self._machine, self._accesses.deleted_groups)
 
     def _check_request(self, name: str, request: Message, caller: Caller, permissions: Permissions) -> None:
-        for subject, groups in self._permission_subjects(name, request):
+        for subject, groups in self._permission_subjects(request):
             rule = rule_of(name, subject)
             if rule.scope is Scope.ONE:
                 groups = (max(groups, key=permissions.role_in_group),)
@@ -241,7 +241,7 @@ class Authorizer:
             )
         )
 
-    def _permission_subjects(self, name: str, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
+    def _permission_subjects(self, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
         """Yield what the request must be authorized for, such as an object kind, with the groups concerned.
 
         Each subject selects a rule in the permission table.

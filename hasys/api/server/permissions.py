@@ -50,10 +50,8 @@ _EDIT = PermissionRule(Role.EDITOR, Scope.GROUP, NodeAccess.NO, msg("permission.
 _DELETE = PermissionRule(Role.EDITOR, Scope.GROUP, NodeAccess.NO, msg("permission.delete", "delete objects"))
 
 
-def _operation_rule(
-    action: str, scope: Scope = Scope.GROUP, role: Role = Role.OPERATOR, node: NodeAccess = NodeAccess.ITSELF
-) -> PermissionRule:
-    return PermissionRule(role, scope, node, action)
+def _operation_rule(action: str, scope: Scope = Scope.GROUP, node: NodeAccess = NodeAccess.ITSELF) -> PermissionRule:
+    return PermissionRule(Role.OPERATOR, scope, node, action)
 
 
 def _admin_rule(action: str, node: NodeAccess = NodeAccess.NO) -> PermissionRule:

@@ -29,8 +29,6 @@ from hasys.v1 import api_pb2 as api
 from hasys.workflows.node_calls import CallError, call_step
 
 COLUMNS = ("DIRECTORY", "NODE", "REPLICA", "SINCE", "REMAINING", "RATE", "TIME LEFT", "REASON")
-TIMEOUT_MARGIN_SECONDS = 10.0
-"""How much longer than the comparison's own timeout the client waits for the result."""
 
 
 @click.group("directory", cls=PartlyLazyGroup, table={"relabel": ("hasys.cli.commands.directory_relabel", "relabel")})
