@@ -7,7 +7,6 @@ Each primitive is translated (``members``, ``resources``, ``location``), the con
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 
 from hasys.importing.pacemaker.agent_source import (
@@ -46,29 +45,11 @@ __all__ = [
     "PacemakerImport",
     "Severity",
     "Target",
-    "looks_like_cib",
-    "looks_like_crm",
-    "parse_status",
     "translate",
 ]
 
 MAX_INPUT_BYTES = 32 << 20
 """The limit for an input. The status section of a large cluster has several MiB."""
-
-
-def looks_like_cib(text: str) -> bool:
-    """Return whether the text is the XML of a CIB, or of its configuration section."""
-    return _is_xml(text) and re.search(r"<cib[\s>]|<crm_config[\s/>]", text[:65536]) is not None
-
-
-def looks_like_crm(text: str) -> bool:
-    """Return whether the text is a configuration in the syntax of the crm shell."""
-    return not _is_xml(text) and has_statement(text[: 1 << 20])
-
-
-def parse_status(text: str) -> ClusterStatus | None:
-    """Return the status section of a CIB, or None if it is empty. Raise ``Refused`` if the XML is invalid."""
-    return read_status(parse_xml(text))
 
 
 def translate(

@@ -8,11 +8,12 @@ import pytest
 
 from hasys.cli import exit_codes
 from hasys.importing import pacemaker
+from hasys.importing.pacemaker.elements import parse_xml
+from hasys.importing.pacemaker.status import read_status
 from hasys.model.errors import Refused
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.import_results import specs
-from tests.support.cli.import_samples import KEEPALIVED
 from tests.support.cli.pacemaker_samples import SECRET, SHOP_CRM, SHOP_XML, SYNTAX_CRM
 from tests.unit.importing.pacemaker.helpers import cib, codes, crm, faults, groups, omitted
 from tools.import_rate import measure
@@ -35,12 +36,6 @@ def refusal(text: str, *nodes: str, **renamed: str) -> Refused:
     with pytest.raises(Refused) as raised:
         pacemaker.translate(text, nodes, renamed=renamed)
     return raised.value
-
-
-def test_each_syntax_is_recognized() -> None:
-    texts = (SHOP_XML, SHOP_CRM, KEEPALIVED, "<safe/>")
-    assert [pacemaker.looks_like_cib(text) for text in texts] == [True, False, False, False]
-    assert [pacemaker.looks_like_crm(text) for text in texts] == [False, True, False, False]
 
 
 def test_every_form_of_the_crm_syntax_is_read() -> None:
@@ -122,7 +117,7 @@ def test_node_names_are_mapped() -> None:
     ],
 )
 def test_state_follows_from_the_latest_operation(operations: list[str], state: str | None) -> None:
-    status = pacemaker.parse_status(cib(PROMOTABLE, status=history("n1", *operations)))
+    status = read_status(parse_xml(cib(PROMOTABLE, status=history("n1", *operations))))
     assert status is not None
     assert status.resources.get("db", {}).get("n1") == state
 
@@ -135,7 +130,7 @@ def test_current_primary_is_first_because_the_first_start_keeps_its_data() -> No
     assert result.status.online == {"n1": False, "n2": True}
     assert specs(result)["Group/m"]["nodes"][0] == {"name": "n2", "priority": 150}
     assert result.hazards == []
-    assert pacemaker.parse_status(SHOP_XML) is None
+    assert read_status(parse_xml(SHOP_XML)) is None
 
 
 @proves("K5")
