@@ -26,8 +26,10 @@ OWN_DEADLINES = {
     "portable/windows/services.py:_stop": "its layer is below hasys.util",
     "reconciler/network/connection_holds.py:drain": "its deadline must interrupt a scan",
     "resources/config_file/driver.py:_handle_next_edit": "it watches a file without a timeout",
+    "resources/pooler/forwarding.py:_wait_for_promotion": "its interval changes during the wait",
     "resources/postgresql/handover/primary.py:run": _LASTING_STATE,
     "resources/postgresql/primary_connection_probe.py:wait_until_unreachable": _LASTING_STATE,
+    "resources/postgresql/threads.py:run": "it needs a scope that shields it from cancellation",
     "workflows/sites/switchover.py:_stop_groups_and_move_leadership": "its deadlines follow the limit of the stops",
 }
 OWN_RENAMES = {
@@ -46,6 +48,7 @@ OWN_RENAMES = {
     "util/files.py:replace_symlink": "the helper",
 }
 _TIME = re.compile(r"\b(monotonic|current_time|time|_?clock|now)\(\)|deadline|elapsed")
+_TIMEOUT_SCOPE = re.compile(r"\b(move_on_after|fail_after|timeout|timeout_at)\(|deadline=")
 _WRITES = {"write", "write_text", "write_bytes", "create_and_sync_file", "symlink_to", "copyfileobj", "dump", "fsync"}
 
 
@@ -54,9 +57,22 @@ def _calls(tree: ast.AST) -> list[tuple[str, ast.Call]]:
     return [(getattr(call.func, "attr", "") or getattr(call.func, "id", ""), call) for call in calls]
 
 
+def _limits_only_pauses(block: ast.With | ast.AsyncWith) -> bool:
+    """Return whether this is a timeout around a loop that has no check which the timeout could interrupt."""
+    nodes = [node for statement in block.body for node in ast.walk(statement)]
+    waits = [ast.unparse(node) for node in nodes if isinstance(node, ast.Await | ast.AsyncWith | ast.AsyncFor)]
+    return (
+        any(_TIMEOUT_SCOPE.search(ast.unparse(item)) for item in block.items)
+        and any(isinstance(node, ast.While) for node in nodes)
+        and all(wait.startswith(("await anyio.sleep(", "await asyncio.sleep(")) for wait in waits)
+    )
+
+
 def has_own_deadline(function: ast.AST) -> bool:
     """Return whether a loop sleeps, and ends depending on the time."""
     for loop in ast.walk(function):
+        if isinstance(loop, ast.With | ast.AsyncWith) and _limits_only_pauses(loop):
+            return True
         if isinstance(loop, ast.While) and any(name.lstrip("_") == "sleep" for name, _ in _calls(loop)):
             exits = [
                 node.test
@@ -101,6 +117,8 @@ def test_no_function_copies_helper(rule: Callable[[ast.AST], bool], hint: str, e
         (has_own_deadline, "while busy() and time.monotonic() < end: time.sleep(1)", True),
         (has_own_deadline, "while busy():\n if loop.time() > end: raise Late\n await asyncio.sleep(1)", True),
         (has_own_deadline, "while True:\n tick(time.monotonic())\n time.sleep(1)", False),
+        (has_own_deadline, "with anyio.move_on_after(9):\n while busy(): await anyio.sleep(1)", True),
+        (has_own_deadline, "with anyio.move_on_after(9):\n while await busy(): await anyio.sleep(1)", False),
         (writes_and_renames, "new.write_text(text); new.replace(path)", True),
         (writes_and_renames, "json.dump(value, file); os.replace(new, path)", True),
         (writes_and_renames, "path.write_text(text.replace('a', 'b'))", False),

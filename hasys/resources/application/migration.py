@@ -26,6 +26,7 @@ from hasys.resources.application.script_controlled_service import RECEIVED
 from hasys.resources.application.script_runner import ScriptResult
 from hasys.resources.application.service_interface import Service
 from hasys.resources.driver import DriverContext, ResourceInstance, TemporaryError
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 MAX_RESULT_CHARS = 500
@@ -135,9 +136,9 @@ class Migrator:
 
     async def _wait_for_orphaned_send(self) -> None:
         """Let the ``send`` command of an earlier agent finish. Its tunnel is gone, but it may have a fallback."""
-        with anyio.move_on_after(self._timeout):
-            while self._send_cgroup.is_populated():  # noqa: ASYNC110
-                await anyio.sleep(ORPHAN_POLL_SECONDS)
+        async for _ in Attempts(self._timeout, ORPHAN_POLL_SECONDS):
+            if not self._send_cgroup.is_populated():
+                break
         self._context.record_event(
             "MigrationFailed", msg("migration.agent_restarted", "the agent restarted during the transfer")
         )

@@ -37,6 +37,7 @@ from hasys.resources.ocf import processes
 from hasys.resources.ocf.actions import ActionResult, ActionRunner
 from hasys.resources.ocf.instance_record import InstanceRecord, encode_resource, stop_instance
 from hasys.resources.ocf.pending_stops import StopMarker, suggest_manual_stop
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -246,9 +247,10 @@ class OcfService(Service):
         return ServiceExit(result.cause, result.code, may_be_intended=is_hard)
 
     async def _sleep_while_processes_run(self, seconds: float) -> None:
-        with anyio.move_on_after(seconds):
-            while self.paths.cgroup.is_populated():  # noqa: ASYNC110  # Event loops cannot wait for cgroup.events.
-                await anyio.sleep(CGROUP_POLL_SECONDS)
+        # Event loops cannot wait for cgroup.events.
+        async for _ in Attempts(seconds, CGROUP_POLL_SECONDS):
+            if not self.paths.cgroup.is_populated():
+                break
 
     async def _apply_changed_parameters(self) -> ServiceExit | None:
         """Reload the parameters if they differ from those of the running instance. Return an exit if that fails."""

@@ -13,6 +13,7 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.replication_decisions import WalSample
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
+from hasys.util.waiting import Attempts
 from hasys.v1 import objects_pb2 as pb
 
 INTERVAL_SECONDS = 5.0
@@ -116,9 +117,9 @@ async def report_replication_metrics(context: ReplicaContext, peers: Callable[[]
             else:
                 session.close()
             context.details.set(_PART, details)
-            with anyio.move_on_after(INTERVAL_SECONDS):
-                while (context.status.state, context.status.timeline) == (state, timeline):  # noqa: ASYNC110
-                    await anyio.sleep(STATE_CHECK_SECONDS)
+            async for _ in Attempts(INTERVAL_SECONDS, STATE_CHECK_SECONDS):
+                if (context.status.state, context.status.timeline) != (state, timeline):
+                    break
     finally:
         session.close()
         context.details.set(_PART, pb.PostgreSQLReplica())

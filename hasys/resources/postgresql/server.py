@@ -186,9 +186,10 @@ class PostgresServer:
             os.close(pidfd)
 
     async def _cause_of_exit(self) -> str:
-        with anyio.move_on_after(self._log_timeout):  # The collector outlives the server to write its last lines.
-            while any(self._may_be_collector(pid) for pid in self.paths.cgroup.pids()):  # noqa: ASYNC110
-                await anyio.sleep(POLL_SECONDS)
+        # The collector outlives the server to write its last lines.
+        async for _ in Attempts(self._log_timeout, POLL_SECONDS):
+            if not any(self._may_be_collector(pid) for pid in self.paths.cgroup.pids()):
+                break
         return await self.last_error()
 
     @property
