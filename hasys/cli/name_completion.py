@@ -66,13 +66,13 @@ class ObjectNameParam(CompletedNameParam):
         return name
 
 
-class DatabaseNameParam(ObjectNameParam):
+class DatabaseNameParam(CompletedNameParam):
     """A click parameter type for a PostgreSQL database, written as ``GROUP`` or ``GROUP/NAME``."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """Return the name without the prefix ``group/``, if it has one."""
         kind = find_kind(str(value).partition("/")[0])
-        return super().convert(value, param, ctx) if kind is not None and kind.name == self.kind else str(value)
+        return GROUP.convert(value, param, ctx) if kind is not None and kind.name == self.kind else str(value)
 
 
 GROUP, NODE, DATABASE = ObjectNameParam("Group"), ObjectNameParam("Node"), DatabaseNameParam("Group")
