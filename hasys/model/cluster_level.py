@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+LAST_NODE = 30
+"""A cluster of three voters can keep its groups on the last node after successive failures."""
 NODE_REPLIES = 29
 """A node can return the reply of a call apart from the output of the command."""
 UNFINISHED_COMMANDS = 29
@@ -80,7 +82,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = NODE_REPLIES
+HIGHEST_FEATURE_LEVEL = LAST_NODE
 """The highest level of a feature or an operation type in this module."""
 
 
