@@ -7,7 +7,7 @@ APT_DEMO := mount util-linux nftables libnftables1 iproute2
 APT    := $(APT_DEMO) git netbase curl \
 	iputils-arping procps nginx-light keepalived e2fsprogs xfsprogs btrfs-progs systemd postgresql slapd haproxy bind9 \
 	pgbackrest pgbouncer bird2 frr \
-	bind9-dnsutils etcd-server etcd-client fence-agents resource-agents kmod redis-server
+	bind9-dnsutils etcd-server etcd-client fence-agents resource-agents kmod redis-server spin
 PACEMAKER := pacemaker pacemaker-cli-utils pacemaker-resource-agents corosync crmsh dbus
 PATRONI := patroni python3-etcd vip-manager
 POSTGRESQL_VERSIONS := 13 14 15 16 17 18
@@ -97,7 +97,7 @@ layers: $(STAMP)  ## tool: check the import contracts
 
 # The CPU-bound tests come last. Earlier tests often wait, and the other worker can use that time.
 INTEGRATION := tests/integration '--ignore-glob=*/kernel' tests/project tests/compatibility tests/conformance \
-	tests/chaos tests/security tests/fuzz tests/scenarios tests/sim
+	tests/chaos tests/security tests/fuzz tests/models tests/scenarios tests/sim
 FAST := $(BIN)/pytest -q --durations=25 -n 2 --dist worksteal -m "not deep"
 
 unit: $(STAMP)  ## run the pure tests, which use no real processes, sockets or TLS

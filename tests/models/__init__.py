@@ -1,0 +1,1 @@
+"""Promela models of the protocols, which spin checks exhaustively."""
