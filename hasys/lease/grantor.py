@@ -62,6 +62,7 @@ from hasys.lease.leader_view_of_guards import (
     has_relevant_change,
     ready_instances,
 )
+from hasys.lease.policy_change import PolicyRecord
 from hasys.lease.wire import UNKNOWN_HEALTH, DatagramRefused, Grant, GroupEpoch, KeepAlive
 from hasys.model.timing import Timing, add_clock_drift_margin
 
@@ -250,6 +251,8 @@ class PossibleHolders:
         """The guards besides the two nodes of a two-node cluster. They are joining or have left, and get no group."""
         self._has_third_voter = False
         """Whether the nodes may have ownership tokens although a leader can be elected without one of them."""
+        self._is_last_node_mode = False
+        """Whether that is so because a voter is absent (docs/development/decisions/0076)."""
         self.timing, self.ttl_max, self.seed_ttl = timing, max(ttl_max, timing.ttl), seed_ttl
         self.report_lifetime = LOCK_LIFETIME_TTLS * seed_ttl or timing.ttl
         """The seconds for which a fresh report lets a node act. The peer waits this long, even if the TTL changes."""
@@ -284,8 +287,14 @@ class PossibleHolders:
         """
         if self._proof is None:
             return self._all_nodes
-        if self.freed_by is not ReassignmentCondition.EXPIRY:
-            return frozenset(node for node in self._guards if not self._is_group_absent_on(node, group))
+        if self.freed_by is ReassignmentCondition.EXPIRY:
+            return self._possible_lease_holders(group, now)
+        holders = frozenset(node for node in self._guards if not self._is_group_absent_on(node, group))
+        if self._is_last_node_mode:  # The programs and mounts of the absent node may have outlived its lease.
+            return holders | (self._third_members & self._possible_lease_holders(group, now))
+        return holders
+
+    def _possible_lease_holders(self, group: str, now: float) -> frozenset[str]:
         if now >= self._earlier_expiry(0.0):
             return self._known_holders(group, now)
         stopped_on = self._node_that_completed_stop(group)
@@ -379,6 +388,14 @@ class PossibleHolders:
     def _is_group_absent_elsewhere(self, node: str, group: str) -> bool:
         return all(self._is_group_absent_on(other, group) for other in self._guards if other != node)
 
+    def _is_cleared_by_log(self, node: str, group: str) -> bool:
+        """Return whether the node cannot have a token, because the log names it as no present or former holder."""
+        assignment, guard = self._assignments.groups.get(group), self._guards[node]
+        retained = dict(guard.last.retained or ()) if guard.last is not None else {}
+        if assignment is None or group in guard.overrides or group in guard.held or group in retained:
+            return False
+        return node != assignment.node and node not in dict(assignment.previous_holders)
+
     def _is_group_absent_on(self, node: str, group: str) -> bool:
         """Return whether the node is known to have nothing of the group.
 
@@ -388,6 +405,8 @@ class PossibleHolders:
         guard = self._guards[node]
         if node in self._third_members:
             return True  # It has no token, and the rules for leases cover it for as long as it is a member.
+        if self._is_last_node_mode and self._is_cleared_by_log(node, group):
+            return True
         if node in self._fenced and (guard.last is None or self._is_fenced(node, guard.last.boot)):
             return not self._has_unbounded_override(node, guard, group)
         if guard.last is None or group in guard.overrides or group in guard.held:
@@ -490,6 +509,7 @@ class Grantor(PossibleHolders):
     ) -> None:
         self.cluster, self.leader, self.policy = cluster, leader, policy
         self._accepted_modes = {mode_on_wire(Mode(policy))}
+        self._answers_outdated_guards = False
         super().__init__(members, timing, ttl_max, policy, seed_ttl)
         self._highest_epochs: dict[str, int] = {}
         """The highest epoch of each group that this leader has granted or seen reported as held."""
@@ -554,6 +574,21 @@ class Grantor(PossibleHolders):
         self._third_members = self._all_nodes - set(pair) if mode.may_have_tokens else frozenset()
         self._farms.set_rules(frees_on_expiry=not mode.may_have_tokens, excluded=self._third_members)
 
+    def follow(self, record: PolicyRecord, pair: Collection[str]) -> None:
+        """Follow the modes of the record as in :meth:`set_modes`, and the rules of the last-node mode."""
+        self.set_modes(record.modes, pair)
+        self._is_last_node_mode = bool(record.absent) and self._has_third_voter
+        self._answers_outdated_guards = bool(record.step)
+
+    def _is_mode_outdated(self, keepalive: KeepAlive) -> bool:
+        """Return whether the guard still follows a step that the cluster has left without its confirmation."""
+        if not self._answers_outdated_guards or keepalive.retained is None:
+            return False
+        if keepalive.node in self._third_members:
+            return self._has_third_voter
+        has_majority = self._has_third_voter or self.freed_by is ReassignmentCondition.EXPIRY
+        return has_majority and _mode_of(keepalive) not in self._accepted_modes
+
     def have_earlier_grants_expired(self, now: float) -> bool:
         """Return whether this store leads, and no grant of an earlier leader can be valid."""
         return self._proof is not None and now >= self._earlier_expiry(0.0)
@@ -577,8 +612,8 @@ class Grantor(PossibleHolders):
         guard = self._guards.get(keepalive.node)
         if guard is None:
             raise DatagramRefused("unknown-node")
-        is_third = keepalive.node in self._third_members
-        if not (self._has_third_voter if is_third else _mode_of(keepalive) in self._accepted_modes):
+        is_third, is_outdated = keepalive.node in self._third_members, self._is_mode_outdated(keepalive)
+        if not is_outdated and not (self._has_third_voter if is_third else _mode_of(keepalive) in self._accepted_modes):
             raise DatagramRefused("other-policy", keepalive.node)  # both sides need the same policy
         is_leader = self._update_leadership(proof)
         guard.record_keepalive(keepalive, now)
@@ -588,6 +623,8 @@ class Grantor(PossibleHolders):
         self._index_assignments(assignments)
         assert proof is not None
         self._track_overrides(guard, keepalive, now)
+        if is_outdated:  # Without an answer it would start the groups of its tokens. An empty grant revokes them.
+            return self._issue_grant(keepalive, [], [], now, probe=False)
         if keepalive.confirmed is None or keepalive.confirmed[0] != proof.term:
             return self._issue_grant(keepalive, [], self._groups_possibly_held_by(keepalive.node), now)
         self._facts_changed |= guard.last_seen is None or now - guard.last_seen > self.liveness_timing.suspicion_timeout
@@ -851,6 +888,8 @@ class Grantor(PossibleHolders):
             return WAIT_FOR_EVENT
         if node in self._third_members:
             return WAIT_FOR_EVENT
+        if self._is_last_node_mode and node in self._fenced:
+            return WAIT_FOR_EVENT  # The leader may be about to stop waiting for this node.
         reports_held = guard.held.get(group, -1) == epoch
         if assignment.node != node:
             superseded = assignment.revoked or not reports_held or self._highest_epochs.get(group, -1) > epoch

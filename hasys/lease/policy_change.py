@@ -43,6 +43,14 @@ class PolicyRecord:
     """The nodes that follow ``mode`` durably, and have no right left from an earlier mode."""
     obstacles: Mapping[str, str] = field(default_factory=dict)
     """The reason why each of the other nodes has not confirmed the step, if it has reported one."""
+    absent: str = ""
+    """The voter whose absence began the last-node mode (:mod:`hasys.lease.last_node`), until that mode has ended."""
+    pair: frozenset[str] = frozenset()
+    """With ``absent``, the nodes that follow the steps. There are at most two, and none is ever added."""
+
+    def excludes(self, node: str) -> bool:
+        """Return whether the node follows the majority at every step, and gets no group while others have tokens."""
+        return node not in self.pair if self.absent else node == self.member
 
     @property
     def modes(self) -> tuple[Mode, ...]:
@@ -52,7 +60,7 @@ class PolicyRecord:
     @property
     def admits_third_voter(self) -> bool:
         """Whether a member that has caught up may begin to vote."""
-        return self.mode.allows_third_voter and self.target in (None, MAJORITY_MODE)
+        return self.mode.allows_third_voter and (bool(self.absent) or self.target in (None, MAJORITY_MODE))
 
     def aim_at(self, target: Mode, member: str = "") -> PolicyRecord:
         """Return the record with a new change, or with another target for the change in progress."""

@@ -114,13 +114,16 @@ class ReconfigurableStore(Store):
         if self.votes_count(voter):
             super().on_ack(voter, term, number)
 
+    def apply_policy(self) -> None:
+        self.grantor.follow(policy_of(self.state), PAIR)
+
     def push(self) -> None:
-        self.grantor.set_modes(policy_of(self.state).modes, PAIR)
+        self.apply_policy()
         super().push()
 
     def apply(self) -> None:
         super().apply()
-        self.grantor.set_modes(policy_of(self.state).modes, PAIR)
+        self.apply_policy()
 
 
 class FastChangingHolder(FastArbiterHolder):
