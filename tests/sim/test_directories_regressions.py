@@ -11,6 +11,7 @@ import pytest
 
 from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.connected_replica_state import PeerState
+from hasys.directories.protocol.pending_writes import MAX_BUSY_DISK_WAIT_SECONDS
 from hasys.directories.protocol.storage_interfaces import TouchedRange
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import Drop, apply_change, initial_set
@@ -369,6 +370,22 @@ def test_primary_stops_when_its_own_disk_stalls(listed: bool) -> None:
     world.run(10)
     assert not primary.stop_reason
     world.run(8)
+    assert has_message(primary.stop_reason, "directory_replica.disk_timeout")
+
+
+@pytest.mark.parametrize(("busy_seconds", "deadline"), [(60, 75), (1000, MAX_BUSY_DISK_WAIT_SECONDS)])
+def test_primary_waits_for_a_long_fsync_while_its_disk_makes_progress(busy_seconds: int, deadline: float) -> None:
+    world = ScriptedWorld()
+    world.create("f")
+    primary = world.app().primary
+    world.nodes["n1"].disk.sync_seconds = 1000.0
+    primary.flush(world.object_id("f"), False, lambda error: None)
+    for elapsed in range(0, int(deadline), 5):
+        assert not primary.stop_reason
+        if elapsed <= busy_seconds:
+            primary.on_disk_progress(world.clock.now)
+        world.run(5)
+    world.run(2)
     assert has_message(primary.stop_reason, "directory_replica.disk_timeout")
 
 

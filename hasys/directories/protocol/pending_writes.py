@@ -14,6 +14,8 @@ MAX_BACKLOG_BYTES = 16 << 20
 """The size of the changes that may be answered before the required replicas have them."""
 MAX_BACKLOG_SECONDS = 1.0
 """No change is answered early while an earlier one has been unacknowledged for this long."""
+MAX_BUSY_DISK_WAIT_SECONDS = 600.0
+"""The longest wait for a local disk that makes progress. One request can hang while others keep the disk busy."""
 REQUEST_BYTES = 4096
 """The size that each request adds to the backlog besides its data, so that the number of requests is bounded too."""
 
@@ -175,11 +177,9 @@ class PendingWrites:
         if self.waiting and self.waiting[0][0] != self._oldest[0]:
             self._oldest = (self.waiting[0][0], now)
 
-    def is_local_fsync_overdue(self, now: float, limits: ReplicationLimits) -> bool:
-        """Return whether an fsync has exceeded the timeout for the local disk."""
-        return any(
-            flush.synced_at == inf and now - flush.started >= limits.disk_timeout for flush in self.flushes.values()
-        )
+    def longest_local_fsync(self, now: float) -> float:
+        """Return the seconds for which the oldest fsync has been waiting for the local disk, or 0 if none is."""
+        return max((now - flush.started for flush in self.flushes.values() if flush.synced_at == inf), default=0.0)
 
     def oldest_request_waiting_for(self, peer: Peer) -> int | None:
         """Return the number of the oldest request that is complete on this node and waits for that replica."""

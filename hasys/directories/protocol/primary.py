@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from math import inf
 
 from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.async_sender import AsyncSender, SenderContext
@@ -20,7 +21,7 @@ from hasys.directories.protocol.connected_replica_state import Peer, PeerState, 
 from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, LocalReplica, PeerConnection, Spool
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
-from hasys.directories.protocol.pending_writes import PendingWrites
+from hasys.directories.protocol.pending_writes import MAX_BUSY_DISK_WAIT_SECONDS, PendingWrites
 from hasys.directories.protocol.removal_lookahead import RemovalLookahead
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched, TouchedDirectory
@@ -91,6 +92,7 @@ class Primary:
         """The number of the last append that is on disk."""
         self._log_progress = (0, 0.0)
         """The value of ``durable``, and the last time at which it changed or no change waited for the log."""
+        self._disk_progress_at = -inf
         self._awaiting_log: deque[tuple[int, Sequence[Touched], Callback]] = deque()
         """The changes whose log records are being written, each with the number of its append."""
         self.logs_ahead = False
@@ -231,6 +233,10 @@ class Primary:
         self._replicas.checkpoint()
         return self._replicas.reconcile_in_sync_set()
 
+    def on_disk_progress(self, now: float) -> None:
+        """Record that the local disk is busy and completes requests, which restarts the disk timeout."""
+        self._disk_progress_at = now
+
     def tick(self, now: float) -> None:
         """Check timeouts, start a checkpoint if one is due, and request any necessary change to the in-sync set."""
         if self.stop_reason or not self.in_sync_set.start_generation:
@@ -257,9 +263,9 @@ class Primary:
         """Return whether the local disk has stalled and another in-sync replica could take over."""
         if self._log_progress[0] != self.durable or not self._awaiting_log:
             self._log_progress = self.durable, now
-        timed_out = now - self._log_progress[1] >= self.limits.disk_timeout or self.pending.is_local_fsync_overdue(
-            now, self.limits
-        )
+        waited = max(now - self._log_progress[1], self.pending.longest_local_fsync(now))
+        without_progress = min(waited, now - self._disk_progress_at)
+        timed_out = without_progress >= self.limits.disk_timeout or waited >= MAX_BUSY_DISK_WAIT_SECONDS
         return timed_out and any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed)
 
     def run_background_step(self, under_load: bool = False) -> bool:

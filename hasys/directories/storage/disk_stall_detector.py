@@ -10,12 +10,8 @@ import os
 import threading
 import time
 from contextlib import suppress
-from pathlib import Path
 
-_COMPLETED_FIELDS, _IN_FLIGHT_FIELD = (0, 4, 11, 15), 8
-"""The fields of ``/sys/dev/block/*/stat`` for completed reads, writes, discards and flushes, and for requests in
-flight.
-"""
+from hasys.directories.storage.disk_progress import read_statistics
 
 
 class DiskStallDetector:
@@ -25,7 +21,7 @@ class DiskStallDetector:
         """Watch the disk of ``directory``, an open ``.hasys`` directory in which a probe file may be written."""
         self._directory = directory
         device = os.fstat(directory).st_dev
-        self._stat_file = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+        self._device = f"{os.major(device)}:{os.minor(device)}"
         self._completed = -1
         self._since = 0.0
         self._probe: threading.Thread | None = None
@@ -35,13 +31,11 @@ class DiskStallDetector:
 
         Return 0 if there are no statistics.
         """
-        try:
-            fields = [int(field) for field in self._stat_file.read_text("ascii").split()]
-        except (OSError, ValueError):
+        if (statistics := read_statistics(self._device)) is None:
             return 0.0
-        now, completed = time.monotonic(), sum(fields[index] for index in _COMPLETED_FIELDS if index < len(fields))
-        if completed != self._completed or not fields[_IN_FLIGHT_FIELD]:
-            self._completed, self._since = completed, now
+        now = time.monotonic()
+        if statistics.completed != self._completed or not statistics.in_flight:
+            self._completed, self._since = statistics.completed, now
         elif self._probe is None or not self._probe.is_alive():
             # Some kernels count a completed request as in flight forever. A probe write shows whether the disk still
             # works.

@@ -8,6 +8,7 @@ import pytest
 
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role
+from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.worker.process import Worker
 from hasys.directories.worker_client import WorkerGone
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
@@ -117,6 +118,21 @@ async def test_probe_that_was_canceled_before_it_was_sent_is_sent_again(supervis
         await probe.check(connection, settings)
     await anyio.sleep(60)
     assert (await probe.check(connection, settings), connection.received) == ("", [settings])
+
+
+@pytest.mark.parametrize(
+    ("has_advanced", "is_waiting", "limit"), [(True, True, 610), (True, False, 10), (False, True, 10)]
+)
+async def test_silent_worker_gets_more_time_only_if_it_waits_for_a_working_disk(
+    monkeypatch, supervisor, has_advanced, is_waiting, limit
+):
+    monkeypatch.setattr(DiskProgress, "has_advanced", lambda *_: has_advanced)
+    probe, began = LivenessProbe(lambda: is_waiting), anyio.current_time()
+    for _ in range(200):
+        if await probe.check(supervisor._connection, supervisor._sent_settings):
+            break
+        await anyio.sleep(5)
+    assert limit <= anyio.current_time() - began <= limit + 5
 
 
 async def test_report_is_repeated_unchanged_until_the_other_node_has_become_the_primary(monkeypatch):

@@ -23,9 +23,12 @@ from hasys.conversion.records import in_sync_set_of
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, Settings, State
 from hasys.directories.fuse import mount
+from hasys.directories.protocol.pending_writes import MAX_BUSY_DISK_WAIT_SECONDS
 from hasys.directories.storage import bypassing_writer_detection, uninstall_cleanup
+from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.storage.local_replica import mark_replica_unmanaged
 from hasys.directories.worker_client import WorkerConnection, WorkerGone, connect, worker_command
+from hasys.linux import procfs
 from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
@@ -76,8 +79,11 @@ WORKER_NAME = "directories"
 class LivenessProbe:
     """Checks that a primary worker is responsive. A worker whose disk has stalled sends nothing."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_waiting_for_disk: Callable[[], bool] = lambda: False) -> None:
+        self._is_waiting_for_disk = is_waiting_for_disk
         self._probed_at: float | None = None
+        self._disks: DiskProgress | None = None
+        self._progress_at = 0.0
 
     def on_message(self) -> None:
         """Record that the worker has sent a message."""
@@ -86,14 +92,18 @@ class LivenessProbe:
     async def check(self, connection: WorkerConnection, settings: Settings) -> str:
         """Probe the worker, and return an error message if it has not responded in time, otherwise "".
 
-        The probe consists of the worker's current settings, to which the worker responds with its state.
+        The probe consists of the worker's current settings, to which the worker responds with its state. The time in
+        which the worker waits for a busy disk that makes progress does not count.
         """
         now = anyio.current_time()
-        waited = 0.0 if self._probed_at is None else now - self._probed_at
-        if self._probed_at is None:
+        if self._probed_at is None or self._disks is None:
             with suppress(WorkerGone):
                 await connection.send(settings)
-            self._probed_at = now  # Only now, because a canceled probe gets no response.
+            self._probed_at = self._progress_at = now  # Only now, because a canceled probe gets no response.
+            self._disks = DiskProgress(directory.path for directory in settings.directories)
+        if self._disks.has_advanced(now) and self._is_waiting_for_disk():
+            self._progress_at = min(now, self._probed_at + MAX_BUSY_DISK_WAIT_SECONDS)
+        waited = now - self._progress_at
         return (
             msg(
                 "agent_directory.disk_unresponsive",
@@ -176,6 +186,11 @@ async def _receive_worker_event(receiver: MemoryObjectReceiveStream[control_prot
         raise Refused(msg("agent_directory.worker_unresponsive", "the directory worker does not respond")) from None
 
 
+def worker_cgroup(context: DirectoryContext, group: str) -> Path:
+    """Return the path of the cgroup in which the worker of a group runs."""
+    return context.base_cgroup.path / REPLICAS_DIR / group / WORKER_NAME
+
+
 async def start_worker(
     context: DirectoryContext, group: str, cgroup: Cgroup, paths: Mapping[str, Collection[str]], spare: SpareWorker
 ) -> None:
@@ -233,7 +248,7 @@ class WorkerSupervisor:
         self._is_held_stopped = False
         self._end_reason = ""
         """The reason why the worker is no longer the primary, or ""."""
-        self._liveness = LivenessProbe()
+        self._liveness = LivenessProbe(self._is_waiting_for_disk)
         self._users: set[str] = set()
         self._paths: set[str] = set()
         """The paths at which the worker may have a mount, including directories that have since been deleted."""
@@ -270,7 +285,7 @@ class WorkerSupervisor:
 
     @property
     def cgroup(self) -> Path:
-        return self._context.base_cgroup.path / REPLICAS_DIR / self.group / WORKER_NAME
+        return worker_cgroup(self._context, self.group)
 
     # ------------------------------------------------------------ desired state
     def directories(self) -> list[pb.ReplicatedDirectory]:
@@ -404,6 +419,10 @@ class WorkerSupervisor:
                 self._end_reason = reason
             elif reason and not Cgroup(self.cgroup).is_alive():
                 self._end_reason = msg("agent_directory.worker_exited", "the directory worker exited")
+
+    def _is_waiting_for_disk(self) -> bool:
+        """Return whether the worker's event loop is in an uninterruptible sleep."""
+        return any(status and status.state == "D" for status in map(procfs.stat, Cgroup(self.cgroup).pids()))
 
     async def verify_replicas(self) -> tuple[bool, str]:
         """Compare all in-sync replicas byte by byte. Return whether they are identical, and a report."""

@@ -35,5 +35,4 @@ def test_fsync_right_after_start_is_not_timed_from_machine_boot() -> None:
     primary = make_primary([])
     primary.tick(90_000.0)
     primary.pending.flush(1, lambda _: None, local_only=False)
-    assert not primary.pending.is_local_fsync_overdue(90_000.2, primary.limits)
-    assert primary.pending.is_local_fsync_overdue(90_000.2 + primary.limits.disk_timeout, primary.limits)
+    assert primary.pending.longest_local_fsync(90_000.25) == 0.25
