@@ -622,6 +622,9 @@ class Grantor(PossibleHolders):
             return None
         self._index_assignments(assignments)
         assert proof is not None
+        if self._is_excused(keepalive.node) and not self._is_fenced(keepalive.node, keepalive.boot):
+            self._facts_changed = True
+            return None  # An answer arms its takeovers, so the confirmation must be withdrawn first.
         self._track_overrides(guard, keepalive, now)
         if is_outdated:  # Without an answer it would start the groups of its tokens. An empty grant revokes them.
             return self._issue_grant(keepalive, [], [], now, probe=False)
@@ -779,7 +782,7 @@ class Grantor(PossibleHolders):
             self.cluster, self.leader, proof.term, keepalive.node, keepalive.seq, keepalive.nonce, proof.applied, age,
             self.timing.ttl, tuple(named), tuple(withheld), probe,
             aligned_period(self.timing, now - proof.t_q, guard.slot), self.timing.fence_budget, tuple(continued),
-            share_seq, shares,
+            share_seq, shares, not probe and self._is_peer_excused(keepalive.node),
         )  # fmt: skip
         guard.record_grant(grant, keepalive.boot, proof.t_q, now)
         return grant
@@ -799,8 +802,19 @@ class Grantor(PossibleHolders):
             if node != keepalive.node
             and node not in self._third_members
             and not (guard.last is not None and self._is_fenced(node, guard.last.boot))
+            and not self._is_excused(node)
         ]
         return min([self._proof.t_q, *report_times])
+
+    def _is_excused(self, node: str) -> bool:
+        """Return whether a confirmation that the node is off replaces its reports (docs/development/decisions/0077)."""
+        is_alone = self._proof is not None and self._proof.is_only_voter
+        return is_alone and self.freed_by is ReassignmentCondition.FRESH_REPORT and node in self._fenced
+
+    def _is_peer_excused(self, node: str) -> bool:
+        return any(
+            self._is_excused(other) for other in self._fenced if other != node and other not in self._third_members
+        )
 
     def _report_lifetime_of(self, guard: GuardRecord) -> float:
         """Return the seconds after its last report for which this guard is certain not to take a group over."""
@@ -900,7 +914,9 @@ class Grantor(PossibleHolders):
         if self.freed_by is not ReassignmentCondition.EXPIRY:
             if not self._is_group_absent_elsewhere(node, group):
                 return WAIT_FOR_EVENT
-            if not self._has_third_voter:  # Otherwise the rules for leases apply as well.
+            assert self._proof is not None
+            # Otherwise the rules for leases apply as well. They give a guard that was declared off time to be heard.
+            if not (self._has_third_voter or self._proof.is_only_voter):
                 return GRANTABLE
         if any(self._has_unbounded_override(other, g, group) for other, g in self._claimants.items() if other != node):
             return WAIT_FOR_EVENT

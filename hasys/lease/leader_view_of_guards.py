@@ -29,6 +29,8 @@ class LeadershipProof:
     It is the maximum of (receipt of the vote - the vote's ``silence``) over all votes, including this member's own, on
     the local monotonic clock. Grants of earlier leaders have expired at ``silent_since + over(ttl_max)``.
     """
+    is_only_voter: bool = False
+    """Whether this leader needs no other store, as after a survivor has continued alone."""
 
 
 @dataclass(frozen=True, slots=True)

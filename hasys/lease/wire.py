@@ -196,6 +196,8 @@ class Grant:
     """
     shares: tuple[BucketShare, ...] = ()
     """The buckets that each farm instance may have open. An instance that is not listed may have none open."""
+    is_peer_off: bool = False
+    """Whether the grant rests on a confirmation that the other of two nodes is off, instead of that node's report."""
 
     @property
     def epoch(self) -> int:
@@ -378,7 +380,7 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
             _ceil_micros(message.fence_budget),
         ]
         shares = [[instance, to_hex(owned), to_hex(exclusive)] for instance, owned, exclusive in message.shares]
-        farms = [[message.share_seq, shares]] if message.share_seq else []
+        farms = [[message.share_seq, shares]] if message.share_seq or message.is_peer_off else []
         return _GRANT, [
             message.leader,
             message.term,
@@ -389,6 +391,7 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
             message.probe,
             message.continued,
             *farms,
+            *([True] if message.is_peer_off else []),
         ]
     return _HINT, [message.leader]
 
@@ -524,8 +527,8 @@ class _BodyDecoder(JsonDecoder):
         )  # fmt: skip
 
     def grant(self) -> Grant:
-        leader, term, version, times, groups, withheld, probe, continued, farms = self.fixed_length_list(
-            self.body, 9, _NO_FARMS
+        leader, term, version, times, groups, withheld, probe, continued, farms, is_peer_off = self.fixed_length_list(
+            self.body, 10, _NO_FARMS, False
         )
         share_seq, shares = self.fixed_length_list(farms, 2)
         age, ttl, keepalive, fence_budget = map(self.seconds, self.fixed_length_list(times, 4))
@@ -533,5 +536,5 @@ class _BodyDecoder(JsonDecoder):
             self.cluster, self.text(leader), self.number(term), self.node, self.seq, self.nonce, self.number(version),
             age, ttl, self.rows(groups, self.number, self.number), self.rows(withheld, self.number), self.flag(probe),
             keepalive, fence_budget, self.rows(continued, self.number),
-            self.number(share_seq), self.rows(shares, self.buckets, self.buckets),
+            self.number(share_seq), self.rows(shares, self.buckets, self.buckets), self.flag(is_peer_off),
         )  # fmt: skip

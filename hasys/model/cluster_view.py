@@ -525,6 +525,8 @@ class ClusterView:
     """
     awaited_members: tuple[str, ...] = ()
     """The members at other sites that must respond before a group that could also run there may start."""
+    is_only_voter: bool = False
+    """Whether the leader needs no other store, as after a survivor has continued alone."""
     two_node_takeover: bool = False
     """Whether the survivor of two nodes takes over without a leader, as under the policies arbiter and
     alone-allowed.

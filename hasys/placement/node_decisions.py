@@ -24,7 +24,9 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     node = builder.nodes[name]
     before, seen = node.record, node.seen
     is_reachable = has_recent_contact(node, builder.view)
-    if before.fence_confirmed and is_reachable:
+    # The only voter may not answer a node that is confirmed to be off, so any keep-alive of a new boot must suffice.
+    has_booted = builder.view.is_only_voter and seen.last_boot not in ("", before.fence_boot_id)
+    if before.fence_confirmed and (is_reachable or has_booted):
         builder.set_node_record(name, replace(before, fence_confirmed=False, fence_boot_id=""))
         builder.add_node_event(name, "FenceCleared")
     if before.shutdown_boot_id and is_reachable and seen.boot_id != before.shutdown_boot_id:

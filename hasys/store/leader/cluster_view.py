@@ -126,6 +126,7 @@ class ViewBuilder:
             groups=self._last_groups,
             operations=self._pending_operations(now),
             awaited_members=status.awaited_remote,
+            is_only_voter=len(status.voters) == 1,
         )
 
     # ------------------------------------------------------------ nodes

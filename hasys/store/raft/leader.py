@@ -203,7 +203,9 @@ class Heartbeats:
         t_q = self._tracker.highest_value_with_quorum(
             newest, (p.round_sent_at for p in self._tracker.admitted_voters())
         )
-        return LeadershipProof(state.term, state.applied_index, t_q, self._silent_since) if t_q is not None else None
+        if t_q is None:
+            return None
+        return LeadershipProof(state.term, state.applied_index, t_q, self._silent_since, len(state.voters) == 1)
 
     def is_follower_live(self, progress: FollowerProgress) -> bool:
         """Return whether the follower is admitted to vote, is connected, and has answered a recent heartbeat."""

@@ -63,7 +63,14 @@ class ConfirmFenced:
     boot: str
 
 
-Command = Assign | RevokePrevious | SetTiming | LowerTtlMax | SetShares | ConfirmFenced
+@dataclass(frozen=True, slots=True)
+class WithdrawConfirmation:
+    """Record that a node which was confirmed to be off has returned."""
+
+    node: str
+
+
+Command = Assign | RevokePrevious | SetTiming | LowerTtlMax | SetShares | ConfirmFenced | WithdrawConfirmation
 
 
 @dataclass(frozen=True)
@@ -111,6 +118,8 @@ class ClusterState:
                 )
             case ConfirmFenced(node, boot):
                 return replace(self, fenced={**self.fenced, node: boot})
+            case WithdrawConfirmation(node):
+                return replace(self, fenced={name: boot for name, boot in self.fenced.items() if name != node})
             case SetTiming(timing):
                 old_ttl = self.timing.ttl if self.timing else 0.0
                 return replace(self, timing=timing, ttl_max=max(timing.ttl, old_ttl, self.ttl_max))
