@@ -406,6 +406,11 @@ _REASONS = (
         meaning="The leader's node.yaml differs from the stored members.",
     ),
     EventReason(
+        "ContinuedAlone", W, "{node} continues as the only voter; confirmed to be off: {names}",
+        meaning="An operator ran `hasys recover` on a node without a majority.",
+        advice="Repair or replace the other members. Start them only while they can reach this node.",
+    ),
+    EventReason(
         "PeerReplaced", N, "{node} is replaced by a new machine at {address}; its previous keys are revoked",
         meaning="An operator ran `hasys member replace` on the surviving node of a two-node cluster.",
     ),

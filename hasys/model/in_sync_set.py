@@ -31,6 +31,8 @@ It outruns earlier requests that the store may still apply.
 """
 SITE_GENERATION_STEP = 1 << 20
 """The generation increment of a site takeover. The previous site may have kept running for days."""
+SURVIVOR_GENERATION_STEP = 1 << 16
+"""The generation increment when a survivor continues alone. It outruns what the other nodes changed without it."""
 SUPERSEDE_GENERATION_STEP = 16
 """The generation increment when one of two replicas was left behind.
 

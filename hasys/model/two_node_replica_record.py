@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 
 from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.placement_records import RECOVERY_JUMP
 
 OVERRIDE_TIMELINE_JUMP = 100
 """The timeline numbers that an operator's override skips, because the other node may have allocated some alone.
@@ -54,7 +55,9 @@ def does_copy_prevail(local: LocalRecord, stored: ReplicaRecord, node: str, *, i
     if stored.is_undecided:  # The store was restored from a backup.
         return False
     is_contested = is_serving and local.record.owner == node and stored.owner not in ("", node)
-    return is_contested or (local.is_pending and (local.is_forced or stored.owner == node))
+    # A survivor that continues alone voids the overrides of the other node.
+    is_forced = local.is_forced and stored.generation < local.record.generation + RECOVERY_JUMP // 2
+    return is_contested or (local.is_pending and (is_forced or stored.owner == node))
 
 
 def merge(local: ReplicaRecord, stored: ReplicaRecord, *, prevails: bool) -> ReplicaRecord:

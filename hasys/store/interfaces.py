@@ -46,7 +46,7 @@ class EngineCallbacks:
     """Returns whether other members should lead in preference to this one."""
     has_successor: Callable[[], bool] = lambda: False
     """Returns whether the log names a successor at another site. Only Raft uses it: an etcd cluster has one site."""
-    may_promote: Callable[[], bool] = lambda: True
+    may_promote: Callable[[str], bool] = lambda name: True
     """Returns whether a member that has caught up may begin to vote. Only Raft uses it: etcd has no two-node policy."""
     is_leader_stranded: Callable[[str, Set[str]], bool] = lambda leader, unreachable: False
     """Returns whether the leader has a failed link, unlike this member, and has no other member on its side.

@@ -21,7 +21,7 @@ from hasys.api.server import ApiServer
 from hasys.api.server.call_context import CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.api.server.what_if_service import WhatIfService
-from hasys.config import NodeConfig
+from hasys.config import ARBITER, GATEWAY, NodeConfig
 from hasys.config.client_server_list import ClientServerListUpdater
 from hasys.lease.policy_change import PolicyRecord
 from hasys.lease.wire import DISK_FAILURE_PREFIX
@@ -170,7 +170,7 @@ class Store:
                 or (not config.me.runs_groups and self.leases.probes.is_isolated(self._clock()))
             ),
             has_successor=lambda: bool(machine.next_generation_starter),
-            may_promote=lambda: self._policy.admits_third_voter,
+            may_promote=self._may_vote,
             is_leader_stranded=lambda leader, unreachable: is_isolated_by_own_link_failure(
                 machine, leader, config.name, unreachable
             ),
@@ -179,6 +179,12 @@ class Store:
     @property
     def _policy(self) -> PolicyRecord:
         return cluster_policy.current_record(self.machine, self.config)
+
+    def _may_vote(self, learner: str) -> bool:
+        record, node = self._policy, self.machine.node(learner)
+        if record.mode.policy in (ARBITER, GATEWAY) and node is not None and node.status.fence_confirmed:
+            return False  # Only a leader that votes alone can grant leases until that node's guard reports.
+        return record.admits_third_voter or learner in cluster_policy.pair_of(record, self.directory.members)
 
     def _apply_policy(self) -> None:
         record = self._policy

@@ -36,6 +36,7 @@ class Hello(_message.Message):
     NUMBER_FIELD_NUMBER: _builtins.int
     SERVES_FIELD_NUMBER: _builtins.int
     LEVEL_FIELD_NUMBER: _builtins.int
+    SURVIVOR_TERM_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     name: _builtins.str
     network: _builtins.int
@@ -54,6 +55,8 @@ class Hello(_message.Message):
     """The sender follows a leader that may let groups run."""
     level: _builtins.int
     """The sender's feature level. See hasys/model/cluster_level.py. 0 means 1."""
+    survivor_term: _builtins.int
+    """The Membership.survivor_term of the sender's generation, if that has left the receiver behind. Otherwise 0."""
     def __init__(
         self,
         *,
@@ -67,10 +70,11 @@ class Hello(_message.Message):
         number: _builtins.int = ...,
         serves: _builtins.bool = ...,
         level: _builtins.int = ...,
+        survivor_term: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blank", b"blank", "cluster_id", b"cluster_id", "history", b"history", "level", b"level", "name", b"name", "network", b"network", "number", b"number", "process", b"process", "protocol", b"protocol", "serves", b"serves"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blank", b"blank", "cluster_id", b"cluster_id", "history", b"history", "level", b"level", "name", b"name", "network", b"network", "number", b"number", "process", b"process", "protocol", b"protocol", "serves", b"serves", "survivor_term", b"survivor_term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -83,16 +87,22 @@ class Refusal(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     NO_MEMBER_FIELD_NUMBER: _builtins.int
+    SURVIVOR_FIELD_NUMBER: _builtins.int
     no_member: _builtins.bool
     """The dialer is not among the members in the acceptor's log. No other frame uses this field number."""
+    @_builtins.property
+    def survivor(self) -> Global___Hello:
+        """The acceptor's own greeting, if its cluster generation has left the dialer behind."""
+
     def __init__(
         self,
         *,
         no_member: _builtins.bool = ...,
+        survivor: Global___Hello | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["survivor", b"survivor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["no_member", b"no_member"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["no_member", b"no_member", "survivor", b"survivor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -850,10 +860,13 @@ class Membership(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     HISTORY_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
+    SURVIVOR_TERM_FIELD_NUMBER: _builtins.int
     history: _builtins.int
     """The ID of the cluster generation. It changes after a restore from a backup, so that two generations never mix."""
     number: _builtins.int
     """The number of restores and site takeovers that led to this cluster generation."""
+    survivor_term: _builtins.int
+    """The first term of a generation that a survivor started. Otherwise 0."""
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___Peer]: ...
     def __init__(
@@ -862,10 +875,11 @@ class Membership(_message.Message):
         members: _abc.Iterable[Global___Peer] | None = ...,
         history: _builtins.int = ...,
         number: _builtins.int = ...,
+        survivor_term: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["history", b"history", "members", b"members", "number", b"number"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["history", b"history", "members", b"members", "number", b"number", "survivor_term", b"survivor_term"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -886,6 +900,7 @@ class Peer(_message.Message):
     LEASE_PORT_FIELD_NUMBER: _builtins.int
     SITE_FIELD_NUMBER: _builtins.int
     COPIES_FIELD_NUMBER: _builtins.int
+    LEFT_BEHIND_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     role: _builtins.str
     """Voter | Witness"""
@@ -898,6 +913,8 @@ class Peer(_message.Message):
     """If empty, the member is at the first site."""
     copies: _builtins.bool
     """The member has no vote, whatever its role."""
+    left_behind: _builtins.bool
+    """A survivor continued without the member, which has not voted since."""
     @_builtins.property
     def addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -912,10 +929,11 @@ class Peer(_message.Message):
         lease_port: _builtins.int = ...,
         site: _builtins.str = ...,
         copies: _builtins.bool = ...,
+        left_behind: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "api_port", b"api_port", "copies", b"copies", "learner", b"learner", "lease_port", b"lease_port", "name", b"name", "raft_port", b"raft_port", "role", b"role", "site", b"site"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "api_port", b"api_port", "copies", b"copies", "learner", b"learner", "lease_port", b"lease_port", "left_behind", b"left_behind", "name", b"name", "raft_port", b"raft_port", "role", b"role", "site", b"site"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -151,7 +151,7 @@ PUBLIC_REASONS = frozenset((
     "NodeMaintenanceEnded", "InterfaceLost", "InterfaceBack", "NetworkLost", "NetworkBack", "PacketsLost",
     "PacketsPass", "FenceStarted", "FenceConfirmed", "FenceFailed", "FenceCleared", "NodeFenced", "ClusterCreated",
     "SiteMoved", "LevelRaised", "MembersChanged", "PeerReplaced", "CertificateEnds", "CertificateRenewed",
-    "MajorityLost", "MajorityRestored", "ClusterSilent", "ClusterHeard",
+    "MajorityLost", "MajorityRestored", "ClusterSilent", "ClusterHeard", "ContinuedAlone",
 ))  # fmt: skip
 """The reasons of the events about a node or the cluster that every user of the cluster sees.
 

@@ -134,5 +134,13 @@ class ReplicatedData(ABC):
         """Leave only the replica on the survivor of two nodes. With ``is_at_risk``, the other may have run alone."""
         return record
 
+    def ahead_of_absent_nodes(self, record: GroupRecord, rank: int, *, is_running: bool) -> GroupRecord:
+        """Make the record prevail over what absent nodes have done, so that they quarantine their own writes.
+
+        ``rank`` differs for each member, since another one may have continued alone too. ``is_running`` means that the
+        survivor is the primary now.
+        """
+        return record
+
     def reset_status(self, status: pb.ResourceStatus, source: str) -> None:  # noqa: B027  # Most kinds have none.
         """Rule out every replica but that on ``source``, in a record that is stored in its resource's status."""

@@ -131,6 +131,13 @@ class Database(_RecordedReplicas, ReplicatedData):
         jump = OVERRIDE_TIMELINE_JUMP if is_at_risk else 0  # The lost node may have archived timelines of its own.
         return self._put(record, replace(entry, owner=survivor, requester="", number=entry.number + jump))
 
+    def ahead_of_absent_nodes(self, record: GroupRecord, rank: int, *, is_running: bool) -> GroupRecord:
+        entry = record.copies[self.name]
+        jump = 0 if is_running else OVERRIDE_TIMELINE_JUMP + (1 + rank) * TIMELINE_JUMP
+        return self._put(
+            record, replace(entry, number=entry.number + jump, generation=entry.generation + RECOVERY_JUMP)
+        )
+
 
 class Volume(_RecordedReplicas, ReplicatedData):
     """A DRBD volume. With more than two nodes it has no record, and only a mount shows where the data is."""

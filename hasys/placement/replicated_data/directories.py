@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, DirectoryReplica, Group
-from hasys.model.in_sync_set import SITE_GENERATION_STEP, CopySet
+from hasys.model.in_sync_set import SITE_GENERATION_STEP, SURVIVOR_GENERATION_STEP, CopySet
 from hasys.model.placement_records import RECOVERY_JUMP, GroupRecord
 from hasys.placement import directory_replica_eligibility as eligibility
 from hasys.placement.replicated_data.base import NewGeneration, ReplicatedData
@@ -127,3 +127,12 @@ class Directories(ReplicatedData):
         elif stored.members:
             stored = stored.force_primary(survivor)
         return replace(record, directories=stored)
+
+    def ahead_of_absent_nodes(self, record: GroupRecord, rank: int, *, is_running: bool) -> GroupRecord:
+        stored = record.directories
+        if is_running or not stored.members:  # A running primary reports what it has changed alone.
+            return record
+        # The next primary of a set without a timeline starts a new one.
+        return replace(
+            record, directories=replace(stored, line="", generation=stored.generation + SURVIVOR_GENERATION_STEP)
+        )

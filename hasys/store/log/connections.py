@@ -82,6 +82,14 @@ class NotAMember(PeerRejected):
     """The membership in the log does not include the member that dialed."""
 
 
+class LeftBehind(PeerRejected):
+    """The accepting member has continued without the one that dialed. ``hello`` describes the accepting member."""
+
+    def __init__(self, hello: pb.Hello) -> None:
+        super().__init__(f"{hello.name} is in a cluster generation that a survivor started without the dialing member")
+        self.hello = hello
+
+
 def encode_frame(message: pb.Message | pb.Hello | pb.Refusal) -> bytes:
     body = message.SerializeToString()
     return _LENGTH.pack(len(body)) + body
@@ -294,7 +302,10 @@ class Sender(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         try:
             for body in self._reader.feed(data):
-                if not _parse_frame(pb.Refusal, body).no_member:
+                refusal = _parse_frame(pb.Refusal, body)
+                if refusal.HasField("survivor"):
+                    raise LeftBehind(refusal.survivor)
+                if not refusal.no_member:
                     raise PeerRejected(
                         f"{self._peer_name} refused the connection for a reason that this version does not know"
                     )
@@ -379,10 +390,10 @@ class Receiver(asyncio.Protocol):
     def _refuse(self, error: PeerRejected) -> None:
         self._refused = True
         self._owner.on_refused(self._transport, error)
-        if isinstance(error, NotAMember) and self._transport is not None:
-            self._transport.write(
-                encode_frame(pb.Refusal(no_member=True))
-            )  # let the peer close first: an abort could overtake the refusal
+        if isinstance(error, NotAMember | LeftBehind) and self._transport is not None:
+            refusal = pb.Refusal(survivor=error.hello) if isinstance(error, LeftBehind) else pb.Refusal(no_member=True)
+            self._transport.write(encode_frame(refusal))
+            # let the peer close first: an abort could overtake the refusal
             asyncio.get_running_loop().call_later(REFUSAL_LINGER_SECONDS, self.abort)
         else:
             self.abort()

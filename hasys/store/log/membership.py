@@ -35,6 +35,10 @@ class Membership:
     """
     generation: int = 0
     """The number of restores and site takeovers that led to this generation."""
+    survivor_term: int = 0
+    """The first term of this generation if a survivor started it (:mod:`hasys.store.survivor`), or else 0."""
+    left_behind: frozenset[str] = frozenset()
+    """The learners without which that survivor continued."""
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -53,6 +57,10 @@ class Membership:
     def get(self, name: str) -> Member | None:
         return next((m for m in self.members if m.name == name), None)
 
+    def survivor_term_for(self, name: str) -> int:
+        """Return ``survivor_term`` if the survivor left the named member behind, or else 0."""
+        return self.survivor_term if name in self.left_behind else 0
+
     def with_member(self, member: Member) -> Membership:
         """Return the membership with a new member. A future voter starts as a learner."""
         learners = self.learners | {member.name} if member.is_voter else self.learners
@@ -60,7 +68,7 @@ class Membership:
 
     def with_learner_promoted(self, name: str) -> Membership:
         """Return the membership with the named learner promoted to a voter."""
-        return replace(self, learners=self.learners - {name})
+        return replace(self, learners=self.learners - {name}, left_behind=self.left_behind - {name})
 
     def with_addresses(self, member: Member) -> Membership:
         """Return the membership with the addresses of an existing member replaced."""
@@ -71,24 +79,26 @@ class Membership:
         return Membership(tuple(replace(member, copies=True) for member in self.members))
 
     def without_member(self, name: str) -> Membership:
-        return replace(self, members=tuple(m for m in self.members if m.name != name), learners=self.learners - {name})
+        members = tuple(m for m in self.members if m.name != name)
+        return replace(self, members=members, learners=self.learners - {name}, left_behind=self.left_behind - {name})
 
     # ------------------------------------------------------------ encoding
     def encode(self) -> bytes:
-        message = pb.Membership(history=self.generation_id, number=self.generation)
+        message = pb.Membership(history=self.generation_id, number=self.generation, survivor_term=self.survivor_term)
         for m in self.members:
             message.members.add(
                 name=m.name, role=m.role, learner=m.name in self.learners, addresses=m.addresses,
                 api_port=m.api_port, raft_port=m.raft_port, lease_port=m.lease_port, site=m.site, copies=m.copies,
+                left_behind=m.name in self.left_behind,
             )  # fmt: skip
         return message.SerializeToString(deterministic=True)
 
     @classmethod
     def from_message(cls, message: pb.Membership) -> Membership:
         members = tuple(member_from_proto(peer.name, peer) for peer in message.members)
-        return cls(
-            members, frozenset(peer.name for peer in message.members if peer.learner), message.history, message.number
-        )
+        learners = frozenset(peer.name for peer in message.members if peer.learner)
+        left_behind = frozenset(peer.name for peer in message.members if peer.left_behind)
+        return cls(members, learners, message.history, message.number, message.survivor_term, left_behind)
 
     @classmethod
     def decode(cls, data: bytes) -> Membership:

@@ -62,6 +62,8 @@ class TransportCallbacks:
     """Returns whether the local log defines the membership."""
     get_generation: Callable[[], int] = lambda: 0
     """Returns the number of the local log's cluster generation."""
+    get_survivor_term: Callable[[str], int] = lambda peer: 0
+    """Returns ``Membership.survivor_term_for`` of the local log."""
     is_serving: Callable[[], bool] = lambda: True
     """Returns whether there is a leader that may let groups run."""
     on_other_generation: Callable[[str, pb.Hello], None] = lambda peer, hello: None
@@ -230,6 +232,8 @@ class Transport:
         generation_id, is_blank = self._callbacks.get_log_identity()
         if not is_blank and not hello.blank and generation_id != hello.history:
             self._callbacks.on_other_generation(hello.name, hello)
+            if self._callbacks.get_survivor_term(hello.name):  # It must learn that before it can elect a leader.
+                raise connections.LeftBehind(self._build_hello(hello.name, hello.network))
             raise connections.PeerRejected(
                 f"{hello.name} and this member have logs of different cluster generations; if another site "
                 "has taken over, see 'hasys site yield'; if one log predates a restore, stop that "
@@ -283,12 +287,17 @@ class Transport:
         while True:
             path.redial.clear()
             sender = connections.Sender(
-                peer.name, self._build_hello(network), lambda: self._on_path_opened(peer, path), self.check_keys
+                peer.name,
+                self._build_hello(peer.name, network),
+                lambda: self._on_path_opened(peer, path),
+                self.check_keys,
             )
             started = asyncio.get_running_loop().time()
             error = await sender.closed if await self._dial(peer, path, sender) else None
             if isinstance(error, connections.NotAMember):
                 self._on_rejected_by_peer(peer, error)
+            if isinstance(error, connections.LeftBehind):
+                self._callbacks.on_other_generation(peer.name, error.hello)
             peer.certificate_error = connections.certificate_validity_advice(error) or peer.certificate_error
             self._on_path_closed(peer, path)
             if isinstance(error, connections.NotAMember):
@@ -312,7 +321,7 @@ class Transport:
             self.rejected_by |= {peer.name}
             log.warning("%s; stop hasys on this node and move its directory away, or add the node again", error)
 
-    def _build_hello(self, network: int) -> pb.Hello:
+    def _build_hello(self, peer: str, network: int) -> pb.Hello:
         generation_id, is_blank = self._callbacks.get_log_identity()
         return pb.Hello(
             cluster_id=self._config.cluster_id,
@@ -325,6 +334,7 @@ class Transport:
             level=max_supported_cluster_level.LEVEL,
             number=self._callbacks.get_generation(),
             serves=self._callbacks.is_serving(),
+            survivor_term=self._callbacks.get_survivor_term(peer),
         )
 
     async def _dial(self, peer: Peer, path: PeerPath, sender: connections.Sender) -> bool:

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 from hasys.config import Member
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
+from hasys.store.log.membership import Membership
 from hasys.store.raft.elections import NEVER, Elections
 from hasys.store.raft.leader import Heartbeats
 from hasys.store.raft.log import ENTRY_END
@@ -52,6 +53,18 @@ def must_yield(own_generation: int, is_serving: bool, peer_generation: int, peer
     choose.
     """
     return not is_serving and (peer_is_serving or own_generation < peer_generation)
+
+
+def is_superseded(own: Membership, hello: pb.Hello) -> bool:
+    """Return whether a survivor has continued without this member, which must then give up its log even if it serves.
+
+    Of two survivors, the later one prevails. A restore that began a generation of the same number is never given up.
+    """
+    if not hello.survivor_term:
+        return False
+    if own.survivor_term and own.generation == hello.number:
+        return (hello.survivor_term, hello.history) > (own.survivor_term, own.generation_id)
+    return hello.number > own.generation
 
 
 class CompetingSites:
@@ -171,9 +184,11 @@ class CompetingSites:
     def on_other_generation(self, peer: str, hello: pb.Hello) -> bool:
         """Record a peer whose log is of another generation, and return whether this member must yield to it.
 
-        Within one site, only a non-voting member yields: another member of its site has taken over, while it still
-        replicates the lost site's log.
+        Within one site, a voter yields only to a survivor. A non-voting member also yields if another member of its
+        site has taken over, while it still replicates the lost site's log.
         """
+        if is_superseded(self._state.membership, hello):
+            return True
         me, other = self._state.membership.get(self._state.name), self._state.membership.get(peer)
         if me is None or other is None or (me.site == other.site and me.is_voter and not self.has_successor()):
             return False

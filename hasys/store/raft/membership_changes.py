@@ -40,8 +40,8 @@ class MembershipChanger:
     ) -> None:
         self._state, self._members, self._append = state, state.members, append
         self._followers, self._heartbeats = followers, heartbeats
-        self.may_promote: Callable[[], bool] = lambda: True
-        """Returns whether the applied state allows another voter."""
+        self.may_promote: Callable[[str], bool] = lambda name: True
+        """Returns whether the applied state allows the named learner to vote."""
 
     def is_latest_change_committed(self) -> bool:
         """Return whether the latest membership change is committed.
@@ -174,16 +174,20 @@ class MembershipChanger:
             not self._members.current.learners
             or not self.is_latest_change_committed()
             or self._heartbeats.leadership_proof() is None
-            or not self.may_promote()
         ):
             return
         live = self._heartbeats.live_voters()
-        for name in sorted(self._members.current.learners & live):
+        ready = [
+            name
+            for name in sorted(self._members.current.learners & live)
+            if self._is_caught_up(self._followers.progress[name]) and self.may_promote(name)
+        ]
+        left_behind = self._members.current.left_behind
+        if len(self._members.voters) == len(ready) == 1 and {*ready} < left_behind:
+            return  # With two of three voters, the next failure of the returning member would stop the survivor.
+        for name in ready:
             desired = self._members.current.with_learner_promoted(name)
-            if (
-                self._is_caught_up(self._followers.progress[name])
-                and len(live & set(desired.voters)) >= desired.majority
-            ):
+            if len(live & set(desired.voters)) >= desired.majority:
                 self._append(ENTRY_MEMBERSHIP + desired.encode())
                 return
 

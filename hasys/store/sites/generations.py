@@ -85,6 +85,11 @@ def schedule_takeover(
     generation = pb.History(index=state.index, term=journal.term + steps * RECOVERY_JUMP, snapshot=data)
     if not planned:  # otherwise the last leader confirmed it, unless this machine has rebooted
         TakeoverCheck(config.takeover_check_file).record()
+    schedule_generation(directory, previous, generation)
+
+
+def schedule_generation(directory: LogDirectory, previous: Membership, generation: pb.History) -> None:
+    """Arrange for the next start to archive this member's log and begin ``generation``. Raises ``OSError``."""
     _write_transition(directory, pb.Todo(name=_archive_suffix(directory, previous), begin=generation))
 
 

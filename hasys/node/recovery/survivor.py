@@ -1,0 +1,167 @@
+"""The steps with which a node without a majority becomes the only voter. They need root on that node.
+
+This module does not judge whether the other members are really off. The caller must obtain the operator's confirmation.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any
+
+from hasys.api.client.impersonation import REQUESTER_VARIABLE
+from hasys.config import NodeConfig
+from hasys.guard.client import GuardUnavailable, connect
+from hasys.model import cluster_level, key_generation
+from hasys.model.coded_messages import msg
+from hasys.model.errors import Refused, TimedOut
+from hasys.store.backup_restore import find_running_member
+from hasys.store.log.file_operations import LogDirectory
+from hasys.store.raft.journal import Journal
+from hasys.store.sites import generations
+from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
+from hasys.store.survivor import Prospect, Survivor
+from hasys.util import group_state_files
+from hasys.util.role_lock import RoleLock
+from hasys.util.waiting import wait_until
+
+_POLL_SECONDS = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class ContinuationPlan:
+    """What the operator must know and confirm before this node continues alone."""
+
+    config: NodeConfig
+    absent: tuple[str, ...]
+    """The members that must be off, and must not start again out of this node's reach."""
+    may_lack_changes: bool
+    """Whether the last changes of the configuration may be missing."""
+    groups: Mapping[str, Prospect]
+
+
+def plan_continuation(config: NodeConfig) -> ContinuationPlan:
+    """Check that this node can continue alone, without changing anything. Raises ``HasysError``."""
+    _check_member(config)
+    with _open_log(config) as directory:
+        survivor, _ = _inspect(config, directory)
+    absent = tuple(sorted(survivor.absent))
+    return ContinuationPlan(config, absent, survivor.may_lack_changes, survivor.list_prospects())
+
+
+def continue_alone(plan: ContinuationPlan, timeout: float = 60.0) -> None:
+    """Make this node the only voter, and wait until its store leads. Raises ``HasysError``.
+
+    One atomic write decides. If the caller is interrupted after it, the store completes the change by itself.
+    """
+    config = plan.config
+    actor = os.environ.get(REQUESTER_VARIABLE) or os.environ.get("SUDO_USER") or "root"
+    with _open_log(config) as directory:
+        survivor, journal = _inspect(config, directory)
+        uncertain = (name for name, prospect in survivor.list_prospects().items() if prospect is Prospect.UNCERTAIN)
+        if survivor.absent - {*plan.absent} or any(plan.groups.get(n) is not Prospect.UNCERTAIN for n in uncertain):
+            raise Refused(
+                msg("survivor.plan_outdated", "the situation has changed, so nothing was done; run the command again")
+            )
+        generation = survivor.build_generation(journal.term, journal.last_index, actor, time.time())
+        if survivor.held:  # Otherwise another site may have taken over, and the leader must ask it first.
+            TakeoverCheck(config.takeover_check_file).record()
+        generations.schedule_generation(directory, survivor.membership, generation)
+    _restart_store(config)
+    if not wait_until(lambda: _has_lease(config, generation.term), timeout, _POLL_SECONDS):
+        raise TimedOut(msg("site_recovery.no_quorum_yet", "the store of {node} has no quorum yet", node=config.name))
+
+
+def _check_member(config: NodeConfig) -> None:
+    if config.etcd is not None:
+        raise Refused(msg("survivor.etcd", "the cluster state is in etcd; restore the quorum of etcd"))
+    if not (config.me.runs_groups and config.me.has_store):
+        raise _not_a_voting_server(config)
+    if config.replaced_marker.exists():
+        raise Refused(key_generation.describe_replaced(config.name))
+
+
+def _not_a_voting_server(config: NodeConfig) -> Refused:
+    return Refused(
+        msg(
+            "survivor.not_a_voting_server",
+            "{node} cannot continue alone; run this command on a voting server of the primary site",
+            node=config.name,
+        )
+    )
+
+
+def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Journal]:
+    machine, journal, members = generations.replay_log(directory, config)
+    if machine.cluster() is None or not journal.voting:
+        raise Refused(
+            msg(
+                "peer_replacement.no_state",
+                "{node} does not have the complete cluster state; restore a backup, as 'hasys docs backup' describes",
+                node=config.name,
+            )
+        )
+    if machine.cluster_level < cluster_level.LAST_NODE:
+        feature = msg("feature.survivor", "continuing with one member")
+        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.LAST_NODE))
+    me = members.current.get(config.name)
+    if me is None or not me.is_voter or me.site != machine.primary_site or machine.next_generation_starter:
+        raise _not_a_voting_server(config)
+    others = [member for member in members.current.members if member.is_voter and member != me]
+    responding = {member.name for member in others if find_running_member([member], config.name)}
+    guard = _query_guard(config)
+    if guard["lease"]["valid"] or members.voters == (config.name,):
+        raise Refused(
+            msg("survivor.has_quorum", "the cluster has quorum, so {node} need not continue alone", node=me.name)
+        )
+    if guard["peer_active"]:
+        responding |= {member.name for member in others if member.runs_groups}
+    if len({config.name, *responding} & {*members.voters}) >= members.majority:
+        raise Refused(
+            msg(
+                "peer_replacement.peer_answers",
+                "{node} still responds, so nothing was changed; power it off, wait a few seconds, and run the command "
+                "again",
+                node=", ".join(sorted(responding)),
+            )
+        )
+    held = {entry["group"]: entry["planned"][0] for entry in guard["groups"] if entry["permitted"]}
+    serving = frozenset(group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING))
+    absent = frozenset(member.name for member in others) - responding
+    return Survivor(config, machine, members.current, absent, held, serving), journal
+
+
+@contextmanager
+def _open_log(config: NodeConfig) -> Iterator[LogDirectory]:
+    try:
+        with closing(LogDirectory(config.data_dir)) as directory:
+            yield directory
+    except OSError as e:
+        raise Refused(f"{e.filename or config.data_dir}: {e.strerror}") from None
+
+
+def _restart_store(config: NodeConfig) -> None:
+    if (holder := RoleLock(config.run_dir, "store").holder()) is not None:
+        with suppress(ProcessLookupError):  # The store also exits by itself when it notices the new generation.
+            os.kill(holder.pid, signal.SIGTERM)  # Its supervisor restarts it.
+
+
+def _has_lease(config: NodeConfig, term: int) -> bool:
+    try:
+        lease = _query_guard(config)["lease"]
+    except GuardUnavailable:
+        return False
+    return bool(lease["valid"] and lease["epoch"] >= term)
+
+
+def _query_guard(config: NodeConfig) -> Mapping[str, Any]:
+    async def query() -> Mapping[str, Any]:
+        async with connect(config.guard_socket) as guard:
+            return await guard.status()
+
+    return asyncio.run(query())

@@ -1,0 +1,160 @@
+"""Start a cluster generation from a survivor's own log, after an operator has confirmed that the others are off.
+
+The survivor becomes the only voter, and the groups that it runs are not interrupted. The members and the policy stay as
+they are, so the others rejoin when they return. See docs/development/decisions/0077-survivor.md.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from hasys.api.schema.kinds import Resource, unwrap
+from hasys.api.schema.protobuf_time_conversion import now
+from hasys.config import NodeConfig
+from hasys.conversion.records import write_record
+from hasys.model.cluster_view import Group
+from hasys.model.coded_messages import msg
+from hasys.model.placement_records import RECOVERY_JUMP, Assignment, GroupRecord
+from hasys.placement.adoptions import is_pinned
+from hasys.placement.replicated_data import data_of, is_in_sync
+from hasys.placement.replicated_data.base import NewGeneration
+from hasys.store import cluster_policy
+from hasys.store.backup_restore import list_groups
+from hasys.store.leader.decision_writer import cluster_event
+from hasys.store.log.membership import Membership, pack_snapshot
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import histories_pb2, store_pb2
+
+EPOCH_JUMP = 1_000
+"""How far the epoch of a reassigned group advances, to pass those of overrides and of entries that the log lacks."""
+_TERM_TICK_SECONDS = 8
+"""The resolution of the time in a generation's first term. The time then stays below ``RECOVERY_JUMP``."""
+
+
+class Prospect(Enum):
+    """What happens to a group when this node continues alone."""
+
+    CONTINUES = auto()
+    """It is on this node already, and is not interrupted."""
+    COMPLETE = auto()
+    """It can run here, and no other node can have writes that this one lacks."""
+    UNCERTAIN = auto()
+    """It can run here with the data of the last contact. Later writes of other nodes go to their quarantine."""
+    OUTDATED = auto()
+    """It is blocked until a forced failover, because its replica here is known to lack writes."""
+    UNUSABLE = auto()
+    """It is blocked, because its replica here is incomplete or damaged."""
+    ELSEWHERE = auto()
+    """It cannot run on this node."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survivor:
+    """A node without a majority, with the whole of its log applied to ``machine``."""
+
+    config: NodeConfig
+    machine: ClusterStateMachine
+    membership: Membership
+    absent: frozenset[str]
+    """The voters that do not respond."""
+    held: Mapping[str, int]
+    """The epoch of each group that the guard permits."""
+    serving: frozenset[str]
+    """The groups that the agent has started completely."""
+
+    @property
+    def may_lack_changes(self) -> bool:
+        """Whether other members can have committed entries without this one."""
+        return len(self.membership.voters) > 2 or self.config.name not in self.membership.voters
+
+    def list_prospects(self) -> dict[str, Prospect]:
+        """Return the prospect of every group except the instances of farms."""
+        groups = (group for _, group, _ in list_groups(store_pb2.Snapshot.FromString(self.machine.snapshot())))
+        return {group.name: self._prospect_of(group) for group in groups if not group.owner}
+
+    def _prospect_of(self, group: Group) -> Prospect:
+        node, assignment = self.config.name, group.assignment
+        recorded = [data for data in data_of(group) if data.is_recorded or data.is_undecided]
+        if not group.find_candidate(node):
+            return Prospect.ELSEWHERE
+        wrote_last = all(data.last_primary == node for data in recorded)
+        if group.name in self.held and (group.name in self.serving or wrote_last):
+            return Prospect.CONTINUES
+        if not is_in_sync(group, node) or any(data.is_undecided for data in recorded):
+            return Prospect.OUTDATED if all(data.is_usable(node) for data in recorded) else Prospect.UNUSABLE
+        is_stopped = assignment.stopped and assignment.previous_node in ("", node) and not self.may_lack_changes
+        is_complete = all(is_stopped and data.proves_sync for data in recorded) or len(group.candidates) == 1
+        return Prospect.COMPLETE if is_complete else Prospect.UNCERTAIN
+
+    def build_generation(self, term: int, index: int, actor: str, wall_time: float) -> histories_pb2.History:
+        """Return the beginning of the log that follows entry ``index`` of ``term``. This changes ``machine``.
+
+        The new term and index grow with the time, so that of two survivors the one that was confirmed later prevails.
+        """
+        name, previous = self.config.name, self.membership
+        term = (term // RECOVERY_JUMP + 1) * RECOVERY_JUMP + int(wall_time) // _TERM_TICK_SECONDS
+        index = max(index + RECOVERY_JUMP, int(wall_time * 1000))
+        event = cluster_event("ContinuedAlone", node=name, names=", ".join(sorted(self.absent)))
+        event.actor = actor
+        command = store_pb2.Command(id=secrets.token_hex(8), actor=actor, time=now())
+        command.mutations.add(record=event)
+        self.machine.apply(index, command.SerializeToString())
+        others = frozenset(member.name for member in previous.members if member.is_voter) - {name}
+        membership = Membership(
+            previous.members, others, secrets.randbits(63) | 1, previous.generation + 1, term, left_behind=others
+        )
+        snapshot = pack_snapshot(membership, self.build_state().SerializeToString(deterministic=True))
+        return histories_pb2.History(index=index, term=term, snapshot=snapshot)
+
+    def build_state(self) -> store_pb2.Snapshot:
+        """Return the state in which the absent nodes are off, hold no group, and are not waited for."""
+        state = store_pb2.Snapshot.FromString(self.machine.snapshot())
+        state.epoch_floor += EPOCH_JUMP
+        for obj, group, resources in list_groups(state):
+            if not is_pinned(group):
+                record = self._rewrite_replica_records(group, resources)
+                write_record(replace(record, assignment=self._reassign(group)), obj, now())
+        off = {member.name for member in self.membership.members if member.runs_groups} & self.absent
+        for obj in state.objects:
+            if obj.HasField("node"):
+                obj.node.status.fence_confirmed, obj.node.status.fence_boot_id = obj.node.metadata.name in off, ""
+            elif obj.HasField("cluster") and self.may_lack_changes:
+                obj.cluster.status.history += 1
+            if not obj.HasField("event") and not obj.HasField("operation"):  # or watchers would assume no change
+                unwrap(obj).metadata.resource_version = state.index
+        return state
+
+    def _reassign(self, group: Group) -> Assignment:
+        """Assign a group that this node holds to it, and leave every other group to placement."""
+        node, before, held_epoch = self.config.name, group.assignment, self.held.get(group.name, 0)
+        prospect = self._prospect_of(group)
+        is_overridden = held_epoch > before.epoch
+        if (before.node, before.epoch, prospect) == (node, held_epoch, Prospect.CONTINUES):
+            return before
+        if before.stopped and not is_overridden:
+            return before.revoke_previous_holder() if before.previous_node in self.absent else before
+        cause = msg("survivor.cause", "{node} continues alone", node=node)
+        moved = before.move_to(node if held_epoch else "", cause, revoke=True)
+        return replace(moved, epoch=max(moved.epoch, held_epoch) + EPOCH_JUMP)
+
+    def _rewrite_replica_records(self, group: Group, resources: Mapping[str, Resource]) -> GroupRecord:
+        node, record, prospect = self.config.name, group.record, self._prospect_of(group)
+        is_source = prospect in (Prospect.CONTINUES, Prospect.COMPLETE, Prospect.UNCERTAIN)
+        # The entries that this log lacks may have changed which of several other replicas is the newest.
+        is_unknown = self.may_lack_changes and len({*group.nodes_by_priority} - {node}) > 1
+        for data in (data for data in data_of(group) if data.is_recorded):
+            if is_source:
+                record = data.without_peer(record, node, is_at_risk=False)
+            elif is_unknown:
+                generation = NewGeneration(is_restore=True, level=self.machine.cluster_level)
+                record = data.in_new_generation(record, generation, "")
+            rank = self.membership.names.index(node)
+            record = data.ahead_of_absent_nodes(record, rank, is_running=prospect is Prospect.CONTINUES)
+            for name in resources.keys() & data.resources if is_source or is_unknown else ():
+                data.reset_status(resources[name].status, node if is_source else "")
+        if cluster_policy.current_record(self.machine, self.config).mode.may_have_tokens:
+            return record
+        return replace(record, copies={name: replace(entry, owner="") for name, entry in record.copies.items()})
