@@ -297,6 +297,14 @@ class NodeConfig:
         return self.data_dir / "tokens"
 
     @property
+    def standalone_marker(self) -> Path:
+        """The file that exists while systemd runs this node's groups without hasys.
+
+        It is not in the data directory, whose failure may be the reason for that.
+        """
+        return self.path.with_name("standalone")
+
+    @property
     def replaced_marker(self) -> Path:
         """The file that exists once this node has learned that its peer replaced it with another machine."""
         return self.data_dir / "replaced"

@@ -7,6 +7,7 @@ unmounted.
 
 from __future__ import annotations
 
+import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from contextlib import suppress
@@ -66,6 +67,10 @@ class ShareExporter(ABC):
     @abstractmethod
     async def withdraw_obsolete(self, previous: ShareExporter) -> None:
         """Withdraw whatever the ``previous`` exporter of the same share offers and this one does not."""
+
+    @abstractmethod
+    def shell_scripts(self) -> tuple[str, str]:
+        """Return the scripts that export and withdraw the share without hasys."""
 
     async def _run(self, *argv: str) -> str:
         """Run a command and return its output. Raise ``HasysError`` if it fails."""
@@ -133,6 +138,10 @@ class NfsExporter(ShareExporter):
             await self._run("exportfs", "-f")
         with anyio.move_on_after(COMMAND_TIMEOUT_SECONDS):  # A server that waits for a dead disk releases nothing.
             await to_thread.run_sync(self._release_client_state, force, abandon_on_cancel=True)
+
+    def shell_scripts(self) -> tuple[str, str]:
+        exports = shlex.join(self._exports)
+        return f"exportfs -o {shlex.quote(self._options)} {exports}", f"exportfs -u {exports}; exportfs -f"
 
     def _release_client_state(self, force: bool) -> None:
         """Release the open files and locks of clients, which would keep the disk from being unmounted."""
@@ -227,13 +236,25 @@ class SmbExporter(ShareExporter):
             )
         return ""
 
-    def _write_config(self) -> None:
+    def shell_scripts(self) -> tuple[str, str]:
+        directory, file, index = (shlex.quote(str(path)) for path in (self._file.parent, self._file, self._index_file))
+        write = f"mkdir -p {directory} && printf %s {shlex.quote(self._render_config())} >{file}"
+        reload = "smbcontrol all reload-config"
+        return (
+            f"{write} && echo include = {file} >>{index} && {reload}",
+            f": >{file}; {reload}; smbcontrol smbd close-share {shlex.quote(self._name)}",
+        )
+
+    def _render_config(self) -> str:
         spec = self._spec
         lines = [f"[{self._name}]", f"path = {spec.path}", f"read only = {'yes' if spec.read_only else 'no'}"]
         lines += [f"hosts allow = {' '.join(spec.clients)}", *spec.options, ""]
+        return "\n".join(lines)
+
+    def _write_config(self) -> None:
         try:
             self._file.parent.mkdir(parents=True, exist_ok=True)
-            replace_file(self._file, "\n".join(lines).encode(), PUBLIC_MODE)
+            replace_file(self._file, self._render_config().encode(), PUBLIC_MODE)
             self._write_include_file()
         except OSError as e:
             raise TemporaryError(f"{self._file}: {e.strerror}") from None

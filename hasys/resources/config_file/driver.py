@@ -153,7 +153,7 @@ class ConfigFileDriver(Driver):
             await self._validate_and_save_edit(snapshot.content)
             return ""
         if action is SyncAction.NOTHING:
-            await to_thread.run_sync(self._file.apply_ownership, self._desired_ownership())
+            await to_thread.run_sync(self._file.apply_ownership, desired_ownership(self._spec))
             await to_thread.run_sync(self._file.mark_as_written, desired)
             return ""
         backup_cause = _EDITED if action is not SyncAction.WRITE else None if snapshot.is_same_history else _NOT_STORED
@@ -169,7 +169,7 @@ class ConfigFileDriver(Driver):
 
     async def _write_local_file(self, desired: bytes, backup_cause: str | None = None) -> None:
         """Replace the file. With ``backup_cause``, its current version is kept and listed in the quarantine."""
-        ownership, keep_backup = self._desired_ownership(), backup_cause is not None
+        ownership, keep_backup = desired_ownership(self._spec), backup_cause is not None
         backup = await to_thread.run_sync(lambda: self._file.write(desired, ownership, keep_backup=keep_backup))
         if backup is not None and backup_cause is not None:
             self.context.record_event(
@@ -208,7 +208,7 @@ class ConfigFileDriver(Driver):
 
     async def _roll_back(self, previous: bytes, rejected: bytes, error: str) -> None:
         """Restore the previous content for all nodes. Raise ``HasysError`` if it could not be saved to the store."""
-        ownership = self._desired_ownership()
+        ownership = desired_ownership(self._spec)
         await to_thread.run_sync(lambda: self._file.write(previous, ownership, rejected=rejected))
         self.context.record_event("ConfigFileRefused", concat(self._file.path, ": ", error))
         await self._save_to_store(previous)
@@ -272,24 +272,6 @@ class ConfigFileDriver(Driver):
     def _desired_content(self) -> bytes | None:
         return to_file_bytes(self._spec.content, self._spec.encoding) if self._spec.content else None
 
-    def _desired_ownership(self) -> FileOwnership:
-        """Return the owner and mode from the spec. Raise :class:`PermanentError` for an unknown user or group."""
-        spec = self._spec
-        try:
-            return FileOwnership(
-                uid=pwd.getpwnam(spec.owner).pw_uid if spec.owner else None,
-                gid=grp.getgrnam(spec.group).gr_gid if spec.group else None,
-                mode=int(spec.mode, 8) if spec.mode else None,
-            )
-        except KeyError as e:
-            raise PermanentError(
-                msg(
-                    "config_file.unknown_owner",
-                    "{output}; create the user or group on this node, or correct spec.owner and spec.group",
-                    output=e.args[0],
-                )
-            ) from None
-
     async def _run_check_command(self) -> str:
         """Return why the check command rejects the file, or "" if it passes or no check is configured."""
         return await self._run_script(self._spec.check, "check") if self._spec.HasField("check") else ""
@@ -307,3 +289,21 @@ class ConfigFileDriver(Driver):
         self._paths.outputs.drain_pipe_to_file(self._paths.output_file())
         detail = best_error_line(output_files.tail(self._paths.output_file())) if result.code else ""
         return "" if result.code == 0 else concat(name, ": ", result.describe(detail))
+
+
+def desired_ownership(spec: pb.ConfigFileSpec) -> FileOwnership:
+    """Return the owner and mode from the spec. Raise :class:`PermanentError` for an unknown user or group."""
+    try:
+        return FileOwnership(
+            uid=pwd.getpwnam(spec.owner).pw_uid if spec.owner else None,
+            gid=grp.getgrnam(spec.group).gr_gid if spec.group else None,
+            mode=int(spec.mode, 8) if spec.mode else None,
+        )
+    except KeyError as e:
+        raise PermanentError(
+            msg(
+                "config_file.unknown_owner",
+                "{output}; create the user or group on this node, or correct spec.owner and spec.group",
+                output=e.args[0],
+            )
+        ) from None

@@ -69,7 +69,7 @@ async def surviving_servers_if_behind(context_path: Path, yielding_servers: tupl
     others = tuple(
         server for server in await _list_servers(load_context(context_path)) if server not in yielding_servers
     )
-    status = await _fetch_member_status(context_path, others) if others else None
+    status = await fetch_member_status(context_path, others) if others else None
     return others if status is not None and status.cluster.behind else ()
 
 
@@ -113,7 +113,7 @@ async def check_takeover_allowed(context_path: Path, config: NodeConfig) -> api.
                     leader=response.cluster.leader,
                 )
             )
-    local_status = await _fetch_member_status(context_path, config.me.api_endpoints)
+    local_status = await fetch_member_status(context_path, config.me.api_endpoints)
     if local_status is None:
         raise Refused(
             msg(
@@ -150,17 +150,17 @@ async def check_takeover_allowed(context_path: Path, config: NodeConfig) -> api.
 async def _poll_member_status(
     context_path: Path, endpoints: tuple[str, ...], timeout: float
 ) -> api.StatusResponse | None:
-    """Call :func:`_fetch_member_status` until the member answers or ``timeout`` expires.
+    """Call :func:`fetch_member_status` until the member answers or ``timeout`` expires.
 
     The member's store may be restarting because another operator has just ordered a takeover there.
     """
     async for _ in Attempts(timeout):
-        if (response := await _fetch_member_status(context_path, endpoints)) is not None:
+        if (response := await fetch_member_status(context_path, endpoints)) is not None:
             break
     return response
 
 
-async def _fetch_member_status(context_path: Path, endpoints: tuple[str, ...]) -> api.StatusResponse | None:
+async def fetch_member_status(context_path: Path, endpoints: tuple[str, ...]) -> api.StatusResponse | None:
     """Return a member's own view of the status, without following the leader, or None if it does not answer."""
     from hasys.api.client import Client, load_context
 
@@ -176,7 +176,7 @@ async def wait_for_quorum(context_path: Path, config: NodeConfig, timeout: float
 
     async def poll() -> None:
         while True:
-            status = await _fetch_member_status(context_path, config.me.api_endpoints)
+            status = await fetch_member_status(context_path, config.me.api_endpoints)
             if status is not None and status.cluster.quorum:
                 return
             await asyncio.sleep(_POLL_SECONDS)
