@@ -11,6 +11,8 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.node import paths as node_paths
 from hasys.node.membership.machine_verification import load_local_members
+from hasys.portable import host
+from hasys.util.files import read_or_empty
 
 
 def load_local_config(path: Path | None = None) -> NodeConfig:
@@ -46,3 +48,22 @@ def load_local_config(path: Path | None = None) -> NodeConfig:
             )
         )
     return members[0]
+
+
+def find_own_member(context: Path, path: Path | None = None) -> NodeConfig | None:
+    """Return this machine's member of the cluster with these client settings, or None unless the user is its root."""
+    if not host.is_administrator():
+        return None
+    if explicit := path or os.environ.get(CONFIG_VARIABLE):
+        return load(Path(explicit))
+    context = context.expanduser().resolve()
+    cluster_dir = context.parent if context.is_dir() else context.parent.parent
+    members = load_local_members(cluster_dir.glob("*/node.yaml"))
+    if not members:  # The settings may be a copy, be missing, or belong to another cluster.
+        from hasys.api.client import load_context
+
+        members = load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
+        if members and context.exists():
+            authority = read_or_empty(load_context(context).ca)
+            members = [member for member in members if read_or_empty(member.ca) == authority]
+    return members[0] if len(members) == 1 else None

@@ -8,10 +8,9 @@ import json
 import re
 import tarfile
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from hasys import __version__
 from hasys.api.schema.json_output import event_json, inventory_json, status_json
 from hasys.api.schema.kinds import kind_of
 from hasys.api.schema.render import dump_yaml, message_to_json, to_json
@@ -46,7 +45,7 @@ async def collect_files(cluster: Client) -> tuple[ArchiveFiles, list[str]]:
 
     A missing part is not an error, because the cluster may be unhealthy.
     """
-    files: ArchiveFiles = {"version.txt": f"hasys {__version__}\n"}
+    files: ArchiveFiles = {}
     status = await cluster.status()
     files["status.json"] = _dump_redacted(status_json(status))
 
@@ -76,10 +75,7 @@ async def collect_files(cluster: Client) -> tuple[ArchiveFiles, list[str]]:
         files["operations.json"] = _dump_redacted(
             [_operation_json_without_output(o.operation) for o in all_objects if o.HasField("operation")]
         )
-        other_objects = [
-            obj for obj in all_objects if kind_of(obj) and not (obj.HasField("event") or obj.HasField("operation"))
-        ]
-        return "---\n".join(dump_yaml(redact_secrets(to_json(obj))) for obj in other_objects)
+        return dump_objects(all_objects)
 
     await collect_part("objects.yaml", fetch_objects)
     semaphore = asyncio.Semaphore(MAX_CONCURRENT_NODES)
@@ -90,8 +86,13 @@ async def collect_files(cluster: Client) -> tuple[ArchiveFiles, list[str]]:
                 await collect_part(f"{name}/log.txt", lambda: _fetch_log(cluster, name))
 
     await asyncio.gather(*(collect_node(view.name) for view in status.nodes))
-    files["missing.txt"] = "".join(f"{line}\n" for line in failures)
     return files, failures
+
+
+def dump_objects(objects: Iterable[pb.Object]) -> str:
+    """Return the objects other than events and operations as redacted YAML."""
+    settings = (obj for obj in objects if kind_of(obj) and not (obj.HasField("event") or obj.HasField("operation")))
+    return "---\n".join(dump_yaml(redact_secrets(to_json(obj))) for obj in settings)
 
 
 async def _fetch_inventory(cluster: Client, node: str) -> str:
@@ -99,7 +100,10 @@ async def _fetch_inventory(cluster: Client, node: str) -> str:
 
 
 async def _fetch_log(cluster: Client, node: str) -> str:
-    data = b"".join([response.text async for response in cluster.logs(node, lines=LOG_LINES)])
+    return redact_output(b"".join([response.text async for response in cluster.logs(node, lines=LOG_LINES)]))
+
+
+def redact_output(data: bytes) -> str:
     # Redact first, because Korean decoding can join a stray byte with the first letter of a keyword.
     return decode_output(_redact_text(data.decode(errors="surrogateescape")).encode(errors="surrogateescape"))
 

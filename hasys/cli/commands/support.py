@@ -7,17 +7,21 @@ from pathlib import Path
 
 import click
 
+from hasys import __version__
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.commands.node_inventory_output import format_size
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
-from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
+from hasys.model.coded_messages import concat, msg
+from hasys.model.errors import HasysError, Refused
+from hasys.node.config_discovery import find_own_member
 from hasys.node.support_bundle import (
+    ArchiveFiles,
     collect_files,
     pack_archive,
 )
+from hasys.portable import IS_WINDOWS
 from hasys.util.files import create_and_sync_file
 
 
@@ -29,12 +33,15 @@ def support(file: Path | None) -> None:
 
     The archive contains the status, the events, the settings, and the log of each reachable node. Passwords are
     redacted: the values of 'env', the options of fence agents, and text that looks like password=...
+
+    On a member, root also gets the state of that machine. The command then works even if hasys is not running.
     """
     now = datetime.now(UTC).astimezone()
     file = file or Path(f"hasys-support-{now:%Y%m%d-%H%M%S}.tar.gz")
     if file.exists():
         raise Refused(msg("cli_support.file_exists", "{path} already exists; choose another name", path=file))
-    files, failures = run_with_client(collect_files)
+    files, failures = _collect()
+    files |= {"version.txt": f"hasys {__version__}\n", "missing.txt": "".join(f"{line}\n" for line in failures)}
     try:
         create_and_sync_file(file, pack_archive(files, file.name.partition(".")[0]))
     except OSError as e:
@@ -49,3 +56,22 @@ def support(file: Path | None) -> None:
     )
     for line in failures:
         warn(line)
+
+
+def _collect() -> tuple[ArchiveFiles, list[str]]:
+    files: ArchiveFiles = {}
+    failures: list[str] = []
+    try:
+        if not IS_WINDOWS and (config := find_own_member(context_path())) is not None:
+            from hasys.node.local_diagnostics import collect_local_files
+
+            files, failures = collect_local_files(config)
+    except HasysError as error:  # An invalid node.yaml does not affect the other members.
+        failures.append(str(error))
+    try:
+        cluster_files, cluster_failures = run_with_client(collect_files)
+    except HasysError as error:
+        if not files:
+            raise
+        return files, [*failures, concat("status.json: ", str(error))]
+    return files | cluster_files, failures + cluster_failures

@@ -6,10 +6,12 @@ import json
 import tarfile
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
-from hasys.model.errors import Refused
+from hasys.model.errors import Refused, Unavailable
 from hasys.node.support_bundle import redact_secrets
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -76,3 +78,23 @@ def test_bundle_has_available_data_lists_missing_parts_and_is_private(
     assert "hunter2" not in str(contents)
     again = hasys("support", str(file))
     assert (again.exit_code, has_message(again.stderr, "cli_support.file_exists")) == (1, True)
+
+
+def test_bundle_describes_this_machine_if_no_store_responds(
+    hasys: Run, cluster_dir: Path, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cluster, "status", AsyncMock(side_effect=Unavailable("no answer")))
+    file = tmp_path / "it.tar.gz"
+    assert (hasys("support", file).exit_code, file.exists()) == (1, False), "a workstation has nothing to collect"
+
+    monkeypatch.setenv("HASYS_NODE_CONFIG", str(cluster_dir / "n1" / "node.yaml"))
+    monkeypatch.setattr("hasys.portable.host.is_administrator", lambda: True)
+    output = SimpleNamespace(exact_stdout="password=hunter2\n", stderr="")
+    monkeypatch.setattr("hasys.util.commands.run", lambda *_, **__: output)
+    result = hasys("support", file)
+    assert result.exit_code == 0, result.output
+    with tarfile.open(file) as archive:
+        contents = {member.name: archive.extractfile(member).read().decode() for member in archive}  # type: ignore[union-attr]
+    assert {f"it/n1/local/{name}" for name in ("node.yaml", "log.txt", "nftables.txt")} <= contents.keys()
+    assert "status.json: no answer" in contents["it/missing.txt"]
+    assert "hunter2" not in str(contents)
