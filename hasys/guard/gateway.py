@@ -164,7 +164,7 @@ class Gateway:
         if lease.peer is None or now - self._echoes_seen_at < PROBLEM_DELAY_TTLS * lease.ttl:
             if now - self._peer_echoes_seen_at > PROBLEM_DELAY_TTLS * lease.ttl:
                 return msg("gateway.peer_without_echoes", "{node} receives no echoes from the router", node=peer)
-            return self._capacity_problem() or self._arming_problem(now)
+            return self._loss_problem() or self._capacity_problem() or self._arming_problem(now)
         if lease.peer.router not in (lease.router, NO_ROUTER):
             return msg(
                 "gateway.other_router",
@@ -177,6 +177,15 @@ class Gateway:
         if lease.peer.router == NO_ROUTER:
             return msg("gateway.peer_without_router", "{node} cannot reach router {router}", node=peer, router=router)
         return msg("gateway.no_echoes", "router {router} does not return this node's echoes", router=router)
+
+    def _loss_problem(self) -> str:
+        if not self.rights.lease.is_lossy:
+            return ""
+        return msg(
+            "gateway.lossy_echoes",
+            "router {router} keeps losing some of this node's echoes; check its rate limits and the cables",
+            router=self._deps.router_address,
+        )
 
     def _capacity_problem(self) -> str:
         if len({*self.rights.holder.retained_groups(), *self.rights.standbys}) <= MAX_GROUPS:

@@ -17,6 +17,8 @@ SILENCE_TTLS = 5
 """The number of TTLs without a sign of life after which a node may exclude its peer."""
 ECHO_WINDOW, ECHOES_REQUIRED = 8, 4
 """An echo extends the lease only if this many of the most recent echoes have returned."""
+LOSSY_GAPS = 4
+"""The echoes count as lossy after this many gaps, if no run between them was long enough for an exclusion."""
 _MAX_SENT, _MAX_BOOTS = 128, 8
 _DISTANT_PAST = float("-inf")
 
@@ -55,6 +57,9 @@ class PairLease:
         self._silence, self._silence_ends_at = 0.0, _DISTANT_PAST
         self._echoes: deque[_SentEcho] = deque(maxlen=ECHO_WINDOW)
         self._echoes_complete_since = self._echo_sent_at = _DISTANT_PAST
+        self._gap_count, self._first_gap_at = 0, _DISTANT_PAST
+        self.is_lossy = False
+        """Whether echoes are lost so regularly that this node could not exclude its peer."""
 
     @property
     def interval(self) -> float:
@@ -147,7 +152,9 @@ class PairLease:
         sent.has_returned = True
         previous = self._echoes[index - 1] if index else None
         if previous is None or not previous.has_returned or sent.sent_at - previous.sent_at > 4 * self.interval:
-            self._echoes_complete_since = max(self._echoes_complete_since, sent.sent_at)
+            self._record_gap(sent.sent_at)
+        elif sent.sent_at - self._echoes_complete_since >= SILENCE_TTLS * self.ttl:
+            self._gap_count, self.is_lossy = 0, False
         if sum(recent.has_returned for recent in self._echoes) < ECHOES_REQUIRED:
             return False
         self._echo_sent_at = max(self._echo_sent_at, sent.sent_at)
@@ -157,3 +164,10 @@ class PairLease:
         excluded = sent.sent_at >= max(self._silence_ends_at, self._echoes_complete_since + self._silence)
         self.is_peer_excluded |= excluded
         return excluded
+
+    def _record_gap(self, ended_at: float) -> None:
+        self._echoes_complete_since = max(self._echoes_complete_since, ended_at)
+        if not self._gap_count:
+            self._first_gap_at = ended_at
+        self._gap_count += 1
+        self.is_lossy |= self._gap_count >= LOSSY_GAPS and ended_at - self._first_gap_at >= SILENCE_TTLS * self.ttl

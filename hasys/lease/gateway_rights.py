@@ -257,6 +257,7 @@ class GatewayRights:
         is_ready = lease.peer is not None and lease.peer.has_echoes and lease.has_echoes(now) and lease.until > now
         return (
             is_ready
+            and not lease.is_lossy  # The loss of the peer would block this node's writes indefinitely.
             and not lease.is_peer_excluded
             and (group not in self.records.desired or lease.is_peer_heard(now))
             and self._peer_state(group) == GroupState.WANTED
@@ -295,8 +296,8 @@ class GatewayRights:
         return sorted(group for group in self._wanted_groups() if GroupState.OFFERED in self._peer_state(group))
 
     def ready_groups(self, now: float) -> list[str]:
-        """Return the armed groups, or no group while this node lacks the lease that a takeover requires."""
-        return self.armed_groups() if self.lease.until > now else []
+        """Return the armed groups, or no group while this node lacks the lease or the echoes for a takeover."""
+        return self.armed_groups() if self.lease.until > now and not self.lease.is_lossy else []
 
     def won_groups(self, now: float) -> list[str]:
         """Return the groups that no node runs and that this node may start. Pass them to ``LeaseHolder.take_over``."""

@@ -357,3 +357,29 @@ def test_leader_that_answers_briefly_cancels_a_pending_takeover(pair):
     pair.stores["n1"].stop()
     pair.assert_stays_active(None, pair.fencing_wait + 3.0)
     assert_recovers(pair)
+
+
+# ---------------------------------------------------------------------- A router that loses some echoes
+@pytest.mark.parametrize("period", [3, 20, 39])
+def test_active_with_lossy_echoes_disarms_and_outlives_its_standby(pair, period):
+    pair.pass_some_echoes("n1", passing=period - 1, of=period)
+    pair.wait_until(lambda: pair.processes["n1"].rights.is_sole_owner("web"), 21.0)
+    pair.set_power("n2", on=False)
+    pair.assert_writes_are_acknowledged()
+
+
+def test_pair_arms_again_when_the_loss_of_echoes_ends(pair):
+    send_echo = pair.network.send_echo
+    pair.pass_some_echoes("n1", passing=19, of=20)
+    pair.wait_until_sole_owner("n1")
+    pair.network.send_echo = send_echo
+    pair.wait_until_armed()
+    assert pair.processes["n2"].rights.ready_groups(pair.processes["n2"].guard.time()) == ["web"]
+
+
+@pytest.mark.parametrize(("node", "period", "ready"), [("n1", 50, ["web"]), ("n2", 20, [])])
+def test_loss_that_cannot_block_the_active_leaves_the_pair_armed(pair, node, period, ready):
+    pair.pass_some_echoes(node, passing=period - 1, of=period)
+    pair.run_for(27.0)
+    standby = pair.processes["n2"]
+    assert (standby.rights.armed_groups(), standby.rights.ready_groups(standby.guard.time())) == (["web"], ready)
