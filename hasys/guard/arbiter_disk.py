@@ -32,6 +32,7 @@ from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
 from hasys.lease.holder_actions import Effect
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
+from hasys.model.node_fault import NodeFault
 from hasys.model.value_class import value_class
 
 AREA_BYTES = 32 * 1024
@@ -162,7 +163,9 @@ def wipe_instructions(path: Path) -> str:
 
 def block_to_json(block: ClaimBlock) -> list[Any]:
     claims = {g: [c.ballot, c.owned, *([True] if c.standalone else [])] for g, c in block.claims.items()}
-    optional = [block.key_generation] if block.key_generation else []
+    optional: list[Any] = [block.key_generation] if block.key_generation else []
+    if block.fault or block.accepted or block.yielded:  # Only from cluster level 30 on.
+        optional = [block.key_generation, block.fault.value, sorted(block.accepted), sorted(block.yielded)]
     return [block.node, block.seq, block.max_ballot, block.lifetime, claims, *optional]
 
 
@@ -179,8 +182,13 @@ def block_from_json(fields: Sequence[Any]) -> ClaimBlock:
         _parse_counter(max_ballot),
         float(lifetime),
         parsed,
-        *map(_parse_counter, optional),
+        _parse_counter(optional[0]) if optional else 0,
     )
+    if optional[1:]:
+        fault, accepted, yielded = optional[1:]
+        block = replace(
+            block, fault=NodeFault(fault), accepted=frozenset(map(str, accepted)), yielded=frozenset(map(str, yielded))
+        )
     if not 0 <= block.lifetime < math.inf or not all(text.isprintable() for text in (block.node, *parsed)):
         raise ValueError(msg("arbiter_disk.invalid_block_field", "invalid lifetime or name"))
     return block

@@ -220,6 +220,7 @@ class Gateway:
             "armed": rights.ready_groups(now),
             "standby": sorted(rights.standbys),
             "offered": sorted(rights.offered_groups),
+            "awaiting_exclusion": sorted(g for g in rights.holder.tokens() if rights.awaits_exclusion(g, now)),
             "sole_owner": sorted(filter(rights.records.is_durable, rights.records.desired)),
         }
 

@@ -40,11 +40,11 @@ class TwoNodeTakeover:
 
         They are not retaken until a leader answers.
         """
-        self._peer_seen_at = _DISTANT_PAST
+        self.peer_seen_at = _DISTANT_PAST
 
     def on_peer_contact(self, now: float) -> None:
         """Record that another node's store sent any answer. A starting guard also calls this to begin the wait."""
-        self._peer_seen_at = now
+        self.peer_seen_at = now
 
     def check(self, now: float, *, can_serve: bool) -> list[tuple[str, int, str]]:
         """Return the group, lowest epoch and reason of each takeover that may start now.
@@ -92,10 +92,32 @@ class TwoNodeTakeover:
             (
                 group,
                 self.standbys[group].epoch,
-                msg("guard_takeover.by_policy", "policy {policy}: {reason}", policy=holder.policy, reason=reason),
+                msg(
+                    "guard_takeover.by_policy",
+                    "policy {policy}: {reason}",
+                    policy=holder.policy,
+                    reason=self._describe_yield(group, now) or reason,
+                ),
             )
             for group in groups
         ]
+
+    @property
+    def tiebreaker(self) -> GatewayRights | ArbiterLocks | None:
+        return self._gateway or self._locks
+
+    def describe_peer_fault(self, now: float) -> str:
+        """Return the fault that the peer announces through the tiebreaker, or ""."""
+        if self._gateway is not None:
+            return self._gateway.peer_fault(now).describe(self._gateway.peer_name)
+        if self._locks is not None and (block := self._locks.claim_table.peer) is not None:
+            return self._locks.peer_fault(now).describe(block.node)
+        return ""
+
+    def _describe_yield(self, group: str, now: float) -> str:
+        if self.tiebreaker is None or not self.tiebreaker.has_peer_yielded(group):
+            return ""
+        return self.describe_peer_fault(now) or msg("guard_takeover.peer_yielded", "the other node stepped aside")
 
     def ready_groups(self, now: float) -> tuple[str, ...] | None:
         """Return the groups that this node would take over if its peer failed now, or None without such a policy."""
@@ -114,7 +136,7 @@ class TwoNodeTakeover:
             return locks.owns_whole_farm(farm, now)
         wait = self._holder.isolation_timeout
         peer_unreachable = (
-            self._holder.is_isolated(now) and now - max(self._peer_seen_at, self._holder.answered_at) >= wait
+            self._holder.is_isolated(now) and now - max(self.peer_seen_at, self._holder.answered_at) >= wait
         )
         return self._holder.policy == ALONE_ALLOWED and peer_unreachable and not self._holder.is_disarmed
 
@@ -125,7 +147,7 @@ class TwoNodeTakeover:
             return False
         ran_last = group in persistent.tokens  # if so, nothing of the group can linger on the peer
         wait = holder.isolation_timeout if ran_last else max(holder.isolation_timeout, self.standbys[group].outlives)
-        peer_unreachable = holder.is_isolated(now) and now - max(self._peer_seen_at, holder.answered_at) >= wait
+        peer_unreachable = holder.is_isolated(now) and now - max(self.peer_seen_at, holder.answered_at) >= wait
         return (
             holder.policy == ALONE_ALLOWED
             and peer_unreachable

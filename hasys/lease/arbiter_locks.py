@@ -10,14 +10,17 @@ caller passes the time, and reads and writes the disk.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
+from dataclasses import replace
 
 from hasys.lease.disk_lock import ClaimBlock, DiskRound
 from hasys.lease.group_hold_rules import HoldBasis, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect
+from hasys.lease.yields import Yields
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of, instance_name, is_instance
+from hasys.model.node_fault import NodeFault
 
 ROUNDS_PER_LIFETIME = 8
 """The number of disk rounds within the lifetime of a lock."""
@@ -46,12 +49,40 @@ class ArbiterLocks:
         """The groups that stopped here only because the storage was unavailable. They start again with their lock."""
         self._running_by_lock: Mapping[str, float] = {}
         """When the lock of each group that ran at the end of the last round expires."""
+        self.yields = Yields(holder)
 
     def next_claims_to_write(self, now: float) -> ClaimBlock | None:
         """Return the lock claims to write to the arbiter disk before the next read, or None to only read."""
         if self.claim_table.loaded:
             self._update_claims(now)
-        return self.claim_table.next_claims_to_write()
+        block, yields = self.claim_table.next_claims_to_write(), self.yields
+        if block is None:
+            return None
+        accepted = yields.accept(self._wanted_groups(), self.peer_fault(now))
+        return replace(block, fault=yields.fault, accepted=frozenset(accepted), yielded=frozenset(yields.completed()))
+
+    def peer_fault(self, now: float) -> NodeFault:
+        """Return the fault that the peer announces, if it still writes to the arbiter."""
+        table = self.claim_table
+        return table.peer.fault if table.peer is not None and table.is_peer_active(now) else NodeFault.NONE
+
+    def has_peer_yielded(self, group: str) -> bool:
+        return self.claim_table.peer is not None and group in self.claim_table.peer.yielded
+
+    def can_yield(self, group: str, now: float) -> bool:
+        """Return whether the peer accepts the group and has all its data."""
+        table = self.claim_table
+        is_accepted = table.peer is not None and table.is_peer_active(now) and group in table.peer.accepted
+        return is_accepted and table.valid_until(group) > now and not table.is_standalone(group)
+
+    def _wanted_groups(self) -> Set[str]:
+        """Return the groups that this node would take if the peer yielded them.
+
+        It need not be ``up_to_date``, because a peer that yields a group vouches for this node's replica.
+        """
+        if self.holder.is_disarmed or self.holder.answered_at <= self._lost_at:
+            return set()
+        return {*self.standbys, *self._peer_instances()} - self.holder.retained_groups().keys()
 
     def on_round(self, disk_round: DiskRound, now: float) -> list[Effect]:
         """Process one write and read of the arbiter disk: give up groups whose lock was lost, and extend the rest."""
@@ -109,6 +140,7 @@ class ArbiterLocks:
         expired = {group for group, until in self._running_by_lock.items() if until - holder.fence_budget <= now}
         idle = holder.tokens().keys() - holder.held_groups().keys() if not holder.lease_status(now)[0] else set()
         self.interrupted = set(filter(self.claim_table.is_lock_held, (self.interrupted | expired) & idle))
+        self.interrupted -= self.yields.begun()
 
     def set_standalone(self, group: str, standalone: bool) -> bool:
         """Set whether this node continues without the peer's replica, and return whether that has taken effect.
@@ -116,6 +148,8 @@ class ArbiterLocks:
         An operator's quorum override has no claim that could carry the flag, but it declares the peer to be off. The
         flag is published when a leader adopts the group.
         """
+        if standalone and group in self.yields.begun():
+            return False
         held = self.holder.held_groups().get(group)
         is_forced = held is not None and held.right is HoldBasis.OVERRIDE
         return self.claim_table.set_standalone(group, standalone) or is_forced
@@ -144,9 +178,11 @@ class ArbiterLocks:
                 table.claim(group, holder.ttl)
 
     def _can_take_over(self, group: str, now: float) -> bool:
-        """Return whether the peer is inactive on both the network and the disk, and this node is up to date."""
+        """Return whether the peer has yielded the group, or is inactive while this node is up to date."""
         holder, table = self.holder, self.claim_table
         if table.is_lock_held(group) or (group in table.claims and group not in holder.tokens()):
+            return holder.is_isolated(now)
+        if self.has_peer_yielded(group) and group in self._wanted_groups():
             return holder.is_isolated(now)
         is_peer_inactive = now - table.peer_changed_at >= table.lifetime and holder.is_isolated(now)
         return self.is_ready_to_take_over(group) and is_peer_inactive and not holder.is_group_held_or_releasing(group)

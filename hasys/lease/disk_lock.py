@@ -27,6 +27,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field, replace
 
+from hasys.model.node_fault import NodeFault
 from hasys.model.timing import add_clock_drift_margin
 from hasys.model.value_class import value_class
 
@@ -58,6 +59,10 @@ class ClaimBlock:
     claims: Mapping[str, LockClaim] = field(default_factory=dict)
     key_generation: int = 0
     """The key generation of the machine that wrote the block. See :mod:`hasys.model.key_generation`."""
+    fault: NodeFault = NodeFault.NONE
+    accepted: frozenset[str] = frozenset()
+    yielded: frozenset[str] = frozenset()
+    """See :mod:`hasys.lease.yields`. These three fields affect only when a node claims."""
 
 
 @value_class

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from hasys.lease.gateway_wire import NO_ROUTER, Echo, GroupState, Heartbeat
+from hasys.model.node_fault import NodeFault
 
 HEARTBEATS_PER_TTL = 8
 SILENCE_TTLS = 5
@@ -38,6 +39,8 @@ class PairLease:
         """The TTL that heartbeats announce. It applies to the lease once the peer has answered."""
         self.router = NO_ROUTER
         """The MAC address of the router through which this node sends."""
+        self.fault = NodeFault.NONE
+        """The fault that heartbeats announce."""
         self.until = _DISTANT_PAST
         """The end of the lease on the local clock."""
         self.peer: Heartbeat | None = None
@@ -85,7 +88,7 @@ class PairLease:
         self._seq += 1
         heartbeat = Heartbeat(
             self._boot, self._seq, self._nonce(), self._quoted, self.peer.nonce if self.peer else 0, self.ttl,
-            self.router, self.until > now, self.has_echoes(now), groups, is_truncated,
+            self.router, self.until > now, self.has_echoes(now), groups, is_truncated, self.fault,
         )  # fmt: skip
         self._sent[heartbeat.nonce] = now, heartbeat
         if len(self._sent) > _MAX_SENT:

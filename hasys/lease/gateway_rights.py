@@ -9,15 +9,17 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Set
 
 from hasys.lease.gateway_lease import PairLease
-from hasys.lease.gateway_wire import Echo, GroupState, Heartbeat, group_key
+from hasys.lease.gateway_wire import ACCEPTED, YIELDED, Echo, GroupState, Heartbeat, group_key
 from hasys.lease.group_hold_rules import HoldBasis, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect, SplitBrainDetected
 from hasys.lease.holder_state import HeldGroup
 from hasys.lease.sole_owner_records import SoleOwnerRecords
+from hasys.lease.yields import Yields
 from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of, instance_name, is_instance
 from hasys.model.gateway_limits import MAX_GROUPS
+from hasys.model.node_fault import NodeFault
 from hasys.model.timing import add_clock_drift_margin
 
 _DISTANT_PAST = float("-inf")
@@ -40,6 +42,9 @@ class GatewayRights:
         self._offered: set[str] = set()
         self._last_offer_seqs: dict[str, int] = {}
         """The sequence number of the last heartbeat that offered each group."""
+        self.yields = Yields(holder)
+        self._last_yield_seqs: dict[str, int] = {}
+        """The sequence number of the last heartbeat that yielded each group, until a later one has been answered."""
         self._waits_since = dict.fromkeys(records.desired.keys() - holder.tokens().keys(), now)
         """The start of the fencing wait of each group that has yet to start. A restart repeats an unfinished wait."""
         self._fresh_takeovers: set[str] = set()
@@ -92,8 +97,10 @@ class GatewayRights:
         ordered = sorted(states, key=lambda group: GroupState.RETAINED not in states[group])
         is_truncated = any(GroupState.RETAINED in states[group] for group in ordered[MAX_GROUPS:])
         listed = {group_key(group): states[group] for group in ordered[:MAX_GROUPS]}
+        self.lease.fault = self.yields.fault
         heartbeat = self.lease.next_heartbeat(now, listed, is_truncated=is_truncated)
         self._last_offer_seqs |= dict.fromkeys(self._offered, heartbeat.seq)
+        self._last_yield_seqs |= {group: heartbeat.seq for group, state in states.items() if state == YIELDED}
         self._sent_at, self._sent_states, self._is_urgent = now, states, False
         if now < self._periodic_at + self.lease.interval:
             return heartbeat, None
@@ -103,6 +110,9 @@ class GatewayRights:
     def _group_states(self) -> dict[str, GroupState]:
         held, recorded = self.holder.held_groups(), self.records.reported
         states = dict.fromkeys(self._wanted_groups(), GroupState.WANTED)
+        if self.lease.peer is not None:
+            states |= dict.fromkeys(self.yields.accept(states, self.lease.peer.fault), ACCEPTED)
+        yielded = self.yields.completed()
         for group in self.holder.retained_groups():
             state = GroupState.RETAINED
             if group in recorded:
@@ -115,7 +125,7 @@ class GatewayRights:
                 state |= GroupState.RUNNING
             if group in held and held[group].override is not None:
                 state |= GroupState.TAKEN_OVER
-            states[group] = state
+            states[group] = YIELDED if group in yielded and state == GroupState.RETAINED else state
         return states
 
     def _wanted_groups(self) -> Set[str]:
@@ -137,6 +147,7 @@ class GatewayRights:
             self._granted_since_heartbeat.clear()
             self._is_urgent |= previous is None or previous.groups != heartbeat.groups
             effects += self._resolve_conflicts()
+            self._claim(list(filter(self.has_peer_yielded, self._wanted_groups())), now)
         self._is_urgent |= not heartbeat.has_lease or self.lease.until <= now
         return effects + self.update(now)
 
@@ -152,9 +163,12 @@ class GatewayRights:
         if now - self.holder.answered_at < self.lease.ttl:
             # The peer's machine is alive. If only the heartbeats are filtered, it continues alone from now on.
             self._is_disarmed = True
+        self._claim(self.armed_groups(), now)
+
+    def _claim(self, groups: Collection[str], now: float) -> None:
         if not self._have_grants_expired(now):
             return
-        for group in self.armed_groups():
+        for group in groups:
             self.records.desired[group], self._waits_since[group] = False, now
             self._fresh_takeovers.add(group)
 
@@ -232,7 +246,7 @@ class GatewayRights:
                 desired.pop(group, None)
                 if group not in self.records.reported:
                     self._offered.add(group)
-            elif group not in desired and self._may_become_sole_owner(group):
+            elif group not in desired and self._may_become_sole_owner(group) and not self._expects_yield(group, now):
                 desired[group] = False
         for group, hold in held.items():
             if hold.right is HoldBasis.OVERRIDE and not self.is_running_on_peer(group, now):
@@ -250,6 +264,7 @@ class GatewayRights:
                 self.drop(group)
         answered_seq = self.lease.answered.seq if self.lease.answered else 0
         self._last_offer_seqs = {group: seq for group, seq in self._last_offer_seqs.items() if seq >= answered_seq}
+        self._last_yield_seqs = {group: seq for group, seq in self._last_yield_seqs.items() if seq >= answered_seq}
 
     def _can_offer(self, group: str, held: HeldGroup | None, now: float) -> bool:
         """Return whether the peer may be armed for a group whose token this node has."""
@@ -260,7 +275,7 @@ class GatewayRights:
             and not lease.is_lossy  # The loss of the peer would block this node's writes indefinitely.
             and not lease.is_peer_excluded
             and (group not in self.records.desired or lease.is_peer_heard(now))
-            and self._peer_state(group) == GroupState.WANTED
+            and self._peer_state(group) in (GroupState.WANTED, ACCEPTED)
             and group not in self._standalone
             and group not in self.records.superseded
             and held is not None  # The programs of a sole owner whose right has expired are not fenced.
@@ -280,6 +295,8 @@ class GatewayRights:
 
         Return True once the peer cannot take the group over. Clearing the flag always returns True.
         """
+        if standalone and group in self.yields.begun():
+            return False
         if self.holder.lease_status(now)[0]:  # With a leader, the agent has compared the replicas before it gets here.
             self.records.superseded.discard(group)
         if standalone:
@@ -287,6 +304,39 @@ class GatewayRights:
         else:
             self._standalone.discard(group)
         return not standalone or self.records.is_durable(group, standalone=True)
+
+    def awaits_exclusion(self, group: str, now: float) -> bool:
+        """Return whether the group runs here, and would get a record if this node could exclude its silent peer."""
+        is_alone = not self.lease.is_peer_heard(now) and self._have_grants_expired(now)
+        is_own = group in self.holder.held_groups() and group in self.holder.tokens()
+        return is_alone and is_own and group not in self.records.desired and not self._may_belong_to_peer(group)
+
+    def confirm_peer_off(self, group: str) -> None:
+        """Write the record for which the group awaits an exclusion, because an operator says that the peer is off."""
+        self._offered.discard(group)
+        self.records.desired[group] = False
+
+    # ------------------------------------------------------------------ Yields
+    def peer_fault(self, now: float) -> NodeFault:
+        """Return the fault that the peer announces, if it is reachable."""
+        return self.lease.peer.fault if self.lease.peer and self.lease.is_peer_heard(now) else NodeFault.NONE
+
+    def has_peer_yielded(self, group: str) -> bool:
+        return self._peer_state(group) == YIELDED
+
+    def can_yield(self, group: str, now: float) -> bool:
+        """Return whether the peer accepts the group and has all its data. A record would outlast the yield."""
+        is_alone = group in self._standalone or group in self.records.reported
+        return self.lease.is_peer_heard(now) and self._peer_state(group) == ACCEPTED and not is_alone
+
+    def _expects_yield(self, group: str, now: float) -> bool:
+        """Return whether to postpone the group's record, which a failing disk might be unable to delete again."""
+        is_wanted = self.lease.is_peer_heard(now) and GroupState.WANTED in self._peer_state(group)
+        return group in self.yields.broken and is_wanted and group not in self.holder.held_groups()
+
+    def _is_yield_open(self, group: str) -> bool:
+        """Return whether the peer may take the group, or may have taken it, because of a yield."""
+        return group in self.yields.begun() or group in self._last_yield_seqs
 
     # ------------------------------------------------------------------ Takeovers
     def armed_groups(self) -> list[str]:
@@ -333,4 +383,4 @@ class GatewayRights:
 
     def _may_belong_to_peer(self, group: str) -> bool:
         is_retained = GroupState.RETAINED in self._peer_state(group) and group not in self._granted_since_heartbeat
-        return is_retained or group in self.records.superseded
+        return is_retained or group in self.records.superseded or self._is_yield_open(group)

@@ -28,6 +28,7 @@ from functools import lru_cache
 from hasys.lease.wire import DatagramRefused
 from hasys.model import key_generation
 from hasys.model.gateway_limits import MAX_GROUPS
+from hasys.model.node_fault import NodeFault
 from hasys.model.value_class import value_class
 
 MAGIC = b"HSGW"
@@ -39,6 +40,7 @@ _ECHO = struct.Struct("!Q")
 _HEARTBEAT_KIND, _ECHO_KIND = 1, 2
 _SIGNATURE_BYTES = 16
 _HAS_LEASE, _HAS_ECHOES, _TRUNCATED = 1, 2, 4
+_FAULT_SHIFT, _FAULT_MASK = 3, 7
 NO_ROUTER = bytes(6)
 """The MAC address that a node reports while it does not know its router."""
 
@@ -60,6 +62,11 @@ class GroupState(IntFlag):
     """It is the Standby, and could take the group over."""
     STANDALONE = 64
     """Its replica may have acknowledged writes that the receiver's replica lacks."""
+    YIELD = 128
+    """With ``WANTED``, it accepts the group from a receiver that has a fault. With ``RETAINED``, it has yielded it."""
+
+
+ACCEPTED, YIELDED = GroupState.WANTED | GroupState.YIELD, GroupState.RETAINED | GroupState.YIELD
 
 
 @value_class
@@ -84,6 +91,7 @@ class Heartbeat:
     """The state of each group, by :func:`group_key`."""
     is_truncated: bool = False
     """Whether the sender retains groups that are not listed."""
+    fault: NodeFault = NodeFault.NONE
 
     def state_of(self, group: str) -> GroupState:
         """Return the sender's state of a group. It may retain a group that a truncated heartbeat omits."""
@@ -132,7 +140,7 @@ class GatewayCodec:
         )
         body = _HEARTBEAT.pack(
             heartbeat.boot, heartbeat.seq, heartbeat.nonce, heartbeat.quoted, heartbeat.answered, heartbeat.ttl,
-            heartbeat.router, flags, len(heartbeat.groups),
+            heartbeat.router, flags | heartbeat.fault << _FAULT_SHIFT, len(heartbeat.groups),
         )  # fmt: skip
         return self._sign(_HEARTBEAT_KIND, body + b"".join(_GROUP.pack(*entry) for entry in heartbeat.groups.items()))
 
@@ -178,4 +186,5 @@ def _decode_heartbeat(body: bytes) -> Heartbeat:
     return Heartbeat(
         boot, seq, nonce, quoted, answered, ttl, router, bool(flags & _HAS_LEASE), bool(flags & _HAS_ECHOES),
         {key: GroupState(state) for key, state in entries}, bool(flags & _TRUNCATED),
+        NodeFault(flags >> _FAULT_SHIFT & _FAULT_MASK),
     )  # fmt: skip

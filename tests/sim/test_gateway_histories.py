@@ -383,3 +383,14 @@ def test_loss_that_cannot_block_the_active_leaves_the_pair_armed(pair, node, per
     pair.run_for(27.0)
     standby = pair.processes["n2"]
     assert (standby.rights.armed_groups(), standby.rights.ready_groups(standby.guard.time())) == (["web"], ready)
+
+
+def test_operator_unblocks_an_active_whose_echoes_became_lossy_after_the_loss_of_its_peer(pair):
+    active = pair.processes["n1"]
+    assert not active.rights.awaits_exclusion("web", active.guard.time())
+    pair.pass_some_echoes("n1", passing=19, of=20)
+    pair.set_power("n2", on=False)
+    pair.run_for(8.0)
+    assert active.rights.awaits_exclusion("web", active.guard.time())
+    active.rights.confirm_peer_off("web")
+    pair.assert_writes_are_acknowledged()

@@ -1,0 +1,156 @@
+"""Test that a broken Active yields its groups without a leader (docs/development/decisions/0074).
+
+Every step of every history checks that one node at most serves a group. Under ``gateway`` it also checks the data.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from hasys.lease.gateway_rights import GatewayRights
+from hasys.model.node_fault import NodeFault
+from tests.proofs import proves
+from tests.sim.grants.arbiter import ArbiterSimulation, ArbiterThread
+from tests.sim.grants.gateway import GatewayComponents, GatewaySimulation
+from tests.sim.grants.gateway_scenario import GatewayScenario
+from tests.sim.grants.two_node_scenarios import ArbiterScenario
+from tests.sim.grants.world import Violation
+from tests.sim.seeds import seed_range
+
+pytestmark = proves("S1a")
+
+
+class Yielding:
+    """Lets the nodes in ``broken`` yield as soon as the protocol allows it, even while a leader answers."""
+
+    def __init__(self, *args, **kwargs):
+        self.broken, self.arbiter_locks, self.yield_count = set(), {}, 0
+        super().__init__(*args, **kwargs)
+        self.check_guards()
+
+    def thread_class(self, simulation, guard):
+        self.arbiter_locks[guard.node] = ArbiterThread(simulation, guard).locks
+
+    def policy_of(self, node):
+        return self.arbiter_locks.get(node) or self.processes[node].rights
+
+    def check_guards(self):
+        for node in self.nodes:
+            if guard := self.machines[node].guard:
+                guard.execute(partial(self.step_aside, guard))
+        self.later(self.ttl / 4, self.check_guards)
+
+    def step_aside(self, guard):
+        policy, is_broken = self.policy_of(guard.node), guard.node in self.broken
+        policy.yields.ready = set(self.groups)
+        policy.yields.fault = NodeFault.DISK if is_broken else NodeFault.NONE
+        policy.yields.broken = guard.holder.tokens().keys() - guard.holder.overrides().keys() if is_broken else set()
+        for group in sorted(policy.yields.broken & guard.holder.held_groups().keys()):
+            if policy.can_yield(group, guard.time()):
+                self.yield_count += 1
+                yield from guard.apply_effects(policy.yields.begin(group, "broken"))
+
+    def inject_fault(self):
+        rng = self.world.rng
+        node = rng.choice(self.nodes)
+        self.broken.add(node)
+        self.later(rng.uniform(0.5, 4.0) * self.ttl, partial(self.broken.discard, node))
+        if rng.random() < 0.5:
+            self.link(node)
+        super().inject_fault()
+
+
+class GatewayHistory(Yielding, GatewaySimulation):
+    pass
+
+
+class ArbiterHistory(Yielding, ArbiterSimulation):
+    pass
+
+
+class GatewayPair(Yielding, GatewayScenario):
+    pass
+
+
+class ArbiterPair(Yielding, ArbiterScenario):
+    pass
+
+
+@pytest.fixture(params=[GatewayPair, ArbiterPair])
+def pair(request):
+    """A pair without a leader, in which n1 has served ``web`` for a while."""
+    pair = request.param(0)
+    assert pair.active_after(4.0) == "n1"
+    pair.cut_link()
+    pair.assert_stays_active("n1", 3.0)
+    return pair
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("history", [GatewayHistory, ArbiterHistory])
+def test_random_yields_leave_one_holder_and_every_write(history):
+    yield_count = 0
+    for seed in seed_range(8):
+        simulation = history(seed)
+        simulation.run()
+        yield_count += simulation.yield_count
+    assert yield_count
+
+
+def test_peer_takes_the_group_and_keeps_it_when_the_node_is_repaired(pair):
+    pair.record_seconds = {"n1": 1e6}  # The yield must need no disk.
+    pair.broken = {"n1"}
+    assert pair.active_after(4.0) == "n2"
+    pair.broken = {"n2"}
+    pair.assert_stays_active("n2", 3.0)
+    pair.broken = set()
+    pair.heal()
+    pair.assert_stays_active("n2", 4.0)
+
+
+def test_group_stays_if_the_peer_is_broken_too(pair):
+    pair.broken = {"n1", "n2"}
+    pair.assert_stays_active("n1", 4.0)
+
+
+def test_group_stays_if_the_peer_is_off(pair):
+    pair.set_power("n2", on=False)
+    pair.broken = {"n1"}
+    pair.assert_stays_active("n1", 7.0)
+
+
+def test_group_stays_if_the_peer_lacks_writes(pair):
+    if isinstance(pair, GatewayPair):
+        pair.counters["web"].is_replicating = False
+    else:
+        pair.policy_of("n1").set_standalone("web", True)
+    pair.assert_stays_active("n1", 1.0)
+    pair.broken = {"n1"}
+    pair.assert_stays_active("n1", 4.0)
+
+
+class ForgetsItsYield(GatewayRights):
+    def _is_yield_open(self, group):
+        return False
+
+
+def lose_the_answer_to_a_yield(rights):
+    pair = GatewayPair(0, GatewayComponents(gateway_rights=rights))
+    pair.separate_stores()
+    pair.run_for(3.0)
+    pair.broken = {"n1"}
+    pair.wait_until(lambda: pair.yield_count)
+    pair.network.without_heartbeats.add("n2")
+    pair.wait_until_active("n2")
+    pair.split_network()
+    pair.run_for(7.0)
+    pair.power_cycle("n1")
+    return pair.active_after(4.0)
+
+
+def test_node_whose_yield_is_unanswered_does_not_become_the_sole_owner():
+    assert lose_the_answer_to_a_yield(GatewayRights) == "n2"
+    with pytest.raises(Violation, match="S1a"):
+        lose_the_answer_to_a_yield(ForgetsItsYield)
