@@ -173,7 +173,8 @@ class ArbiterLocks:
             if group in to_take:
                 table.claim(group, max(self.standbys.get(group, 0.0), holder.ttl))
             elif group in holder.granted_groups and holder.lease_status(now)[0]:
-                table.claim(group)  # the peer has reported to the leader, so only an old lock can conflict
+                # The peer has reported to the leader or is off, so only an old lock can conflict.
+                table.claim(group, is_peer_off=holder.is_peer_off)
             elif not table.is_claimed_by_peer(group):
                 table.claim(group, holder.ttl)
 

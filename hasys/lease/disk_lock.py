@@ -158,14 +158,15 @@ class ClaimTable:
         """Return whether the peer has continued without this node's replica of the group."""
         return self.is_claimed_by_peer(group) and self.peer is not None and self.peer.claims[group].standalone
 
-    def claim(self, group: str, extra_wait: float | None = None) -> None:
+    def claim(self, group: str, extra_wait: float | None = None, *, is_peer_off: bool = False) -> None:
         """Start to claim the group's lock on the arbiter disk, with a ballot number above all seen so far.
 
         ``extra_wait`` is the number of seconds for which the peer's resources may outlive its lock, or for which the
-        peer may act by another right. None means that the peer has no other right.
+        peer may act by another right. None means that the peer has no other right. ``is_peer_off`` is an operator's
+        confirmation, which voids the peer's earlier claim and its standalone flag.
         """
         self._max_ballot += 1
-        self._claims[group] = LockClaim(self._max_ballot)
+        self._claims[group] = LockClaim(self._max_ballot, owned=is_peer_off)
         self._extra_waits[group] = extra_wait
         self._on_disk_since.pop(group, None)
         self._suspended.discard(group)

@@ -224,6 +224,7 @@ class GatewayRights:
             self._renewed_at = now
         if holder.lease_status(now)[0] and holder.answered_at - self.lease.applied_at > holder.ttl:
             self._granted_since_heartbeat |= holder.granted_groups  # For example after 'hasys fence-confirm'.
+            self.lease.is_peer_excluded |= holder.is_peer_off  # After a boot, the echoes alone never exclude it.
         self._update_records(now)
         self._is_urgent |= self._group_states() != self._sent_states
         extensions = {
@@ -373,6 +374,12 @@ class GatewayRights:
     def offered_groups(self) -> Set[str]:
         """The groups of this node that the peer may take over."""
         return self._offered
+
+    @property
+    def peer_standalone_groups(self) -> Set[str]:
+        """The groups with which the peer is known to have continued without this node's replica."""
+        reported = {group for group in self.standbys if GroupState.STANDALONE in self._peer_state(group)}
+        return reported | self.records.superseded
 
     def is_running_on_peer(self, group: str, now: float) -> bool:
         """Return whether the peer's guard is reachable and reports that it runs the group."""

@@ -25,6 +25,8 @@ _OPERATION_LEVELS = {
     "EndMaintenance": 20,
 }  # fmt: skip
 
+SURVIVOR = 30
+"""A member that a survivor has left behind gives up its log by itself."""
 LAST_NODE = 30
 """A cluster of three voters can keep its groups on the last node after successive failures."""
 STEP_ASIDE = 30

@@ -1,0 +1,139 @@
+"""Simulate a pair whose survivor becomes the only voter, with the real grantor, holder, locks and gateway rights.
+
+The peer's store stays off, so the survivor votes alone for the whole history. That prolongs the seconds between the
+return of the peer's guard and the promotion of its store, in which the rules of decision 0077 matter.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from hasys.lease.grantor import Grantor
+from hasys.lease.leader_view_of_guards import LeadershipProof
+from hasys.lease.wire import Grant, KeepAlive
+from tests.sim.grants.consensus import Store
+from tests.sim.grants.gateway_scenario import GatewayScenario
+from tests.sim.grants.state import Assign, ConfirmFenced, WithdrawConfirmation
+from tests.sim.grants.two_node_scenarios import ArbiterScenario, TwoNodeScenario
+from tests.sim.grants.world import Violation
+
+
+class OnlyVoter(Store):
+    """A store that elects itself, commits alone, and withdraws the confirmation as placement does."""
+
+    others: Any = ()
+    majority: Any = 1
+
+    def start_pre_vote(self) -> None:
+        self.campaign()
+        self.on_vote(self.name, self.disk.term, self.time_since_leader())
+
+    def send_round(self) -> None:
+        super().send_round()
+        assert self.leading is not None
+        self.on_ack(self.name, self.disk.term, self.leading.next_round - 1)
+
+    def leadership_proof(self) -> LeadershipProof | None:
+        proof = super().leadership_proof()
+        return proof and replace(proof, is_only_voter=True)
+
+    def on_keepalive(self, message: KeepAlive) -> None:
+        super().on_keepalive(message)
+        if message.node in self.state.fenced:
+            self.propose(WithdrawConfirmation(message.node))
+
+
+class OnlyVoterWithHungDisk(OnlyVoter):
+    def propose(self, command: Any) -> None:
+        """Commit nothing."""
+
+
+class GrantorThatAnswersAtOnce(Grantor):
+    def on_keepalive(self, keepalive: KeepAlive, now: float, proof: Any, assignments: Any) -> Grant | None:
+        if keepalive.node in assignments.fenced and proof is not None:
+            proof = replace(proof, is_only_voter=False)
+        return super().on_keepalive(keepalive, now, proof, assignments)
+
+
+def start(policy: str, seed: int = 0) -> Any:
+    if policy == "gateway":
+        gateway = GatewayScenario(seed)
+        gateway.counters.clear()  # The confirmation gives up what the peer wrote alone.
+        return gateway
+    pair = ArbiterScenario(seed) if policy == "arbiter" else TwoNodeScenario(seed)
+    pair.check_disks = lambda: None  # type: ignore[method-assign]  # The lost node keeps its token.
+    pair.start()
+    return pair
+
+
+def continue_on_n2(pair: Any, store: type[Store] = OnlyVoter) -> None:
+    """Let n1 serve alone for a while and then fail, while n2 is off. Then boot n2, and confirm that n1 is off."""
+    pair.set_power("n2", on=False)
+    pair.machines["n1"].guard.holder.claim_table.set_standalone("web", True)
+    pair.assert_stays_active("n1", 7.0)
+    pair.set_power("n1", on=False)
+    pair.components.store, disk = store, pair.machines["n2"].disk
+    disk.term += 1000
+    commands = ConfirmFenced("n1", ""), Assign("web", 1, "n2", True, above=1000)
+    disk.log = (*disk.log, *((disk.term, command) for command in commands))
+    pair.set_power("n2", on=True)
+    assert pair.active_after(3.0) == "n2"
+
+
+POLICIES = pytest.mark.parametrize("policy", ["safe", "arbiter", "gateway"])
+
+
+@POLICIES
+def test_survivor_serves_after_a_reboot_and_without_its_store(policy: str) -> None:
+    pair = start(policy)
+    continue_on_n2(pair)
+    pair.assert_stays_active("n2", 3.0)
+    pair.set_power("n2", on=False)
+    pair.set_power("n2", on=True)
+    assert pair.active_after(3.0) == "n2"
+    pair.stores["n2"].stop()
+    pair.assert_stays_active("n2", 7.0)
+
+
+@POLICIES
+def test_former_active_gives_up_its_token_without_interrupting_the_survivor(policy: str) -> None:
+    pair = start(policy)
+    continue_on_n2(pair)
+    pair.start_guard("n1", wiped=True)
+    pair.assert_stays_active("n2", 12.0)
+    assert not pair.disks["n1"]
+    assert not pair.final.fenced
+
+
+@POLICIES
+@pytest.mark.parametrize("seed", range(4))
+def test_one_holder_in_random_faults_after_the_return(policy: str, seed: int) -> None:
+    pair = start(policy, seed)
+    continue_on_n2(pair)
+    pair.start_guard("n1", wiped=True)
+    assert pair.active_after(1.0) == "n2"
+    rng, cut = pair.world.rng, pair.pull_cable if policy == "gateway" else pair.link
+    for _ in range(6):
+        rng.choice((cut, pair.restart_store, pair.restart_guard, pair.freeze, pair.move))(rng.choice(pair.nodes))
+        pair.active_after(rng.uniform(0.0, 3.0))
+    pair.heal()
+    assert pair.active_after(12.0)
+
+
+def isolate_survivor_before_the_withdrawal(grantor: type[Grantor]) -> None:
+    pair = start("gateway")
+    pair.components.grantor = grantor
+    continue_on_n2(pair, OnlyVoterWithHungDisk)
+    pair.start_guard("n1", wiped=True)
+    pair.run_for(4.0)
+    pair.set_cable("n2")
+    pair.assert_stays_active("n2", 8.0)
+
+
+def test_returning_node_is_not_armed_while_the_confirmation_stands() -> None:
+    isolate_survivor_before_the_withdrawal(Grantor)
+    with pytest.raises(Violation, match="S1a"):
+        isolate_survivor_before_the_withdrawal(GrantorThatAnswersAtOnce)
