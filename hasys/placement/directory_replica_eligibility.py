@@ -197,7 +197,7 @@ def _adopt_newer_replica_metadata(builder: DecisionBuilder, group: Group) -> boo
     if builder.view.two_node_takeover:
         return _adopt_two_node_metadata(builder, group)
     metadata = [replica.metadata for replica in group.directory_replicas.values() if replica.metadata is not None]
-    metadata = [entry for entry in metadata if not _is_given_up(entry, group, builder.view)]
+    metadata = [entry for entry in metadata if not _is_given_up(entry, record)]
     if builder.view.met_later_site:  # That site's records have higher generations, but were given up.
         metadata = [
             entry for entry in metadata if entry.copies.generation < record.generation + SITE_GENERATION_STEP // 2
@@ -211,14 +211,13 @@ def _adopt_newer_replica_metadata(builder: DecisionBuilder, group: Group) -> boo
     return newer is not record
 
 
-def _is_given_up(metadata: ReplicaMetadata, group: Group, view: ClusterView) -> bool:
+def _is_given_up(metadata: ReplicaMetadata, record: CopySet) -> bool:
     """Return whether a replica's set is that of another primary, without which the recorded one has continued."""
-    record = group.record.directories
     if metadata.copies.writer == record.writer or metadata.copies.line == record.line:
         return False
     if metadata.since:
         return metadata.newest_in_sync_set(record) is record
-    return record.writer in current_incarnations(group, view) and group.directory_replicas[record.writer].is_writing
+    return metadata.copies.writer not in record.members  # The store of another cluster generation decided it.
 
 
 def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:

@@ -64,6 +64,8 @@ class Survivor:
     """The epoch of each group that the guard permits."""
     serving: frozenset[str]
     """The groups that the agent has started completely."""
+    outdated: frozenset[str]
+    """The groups with which the other of two nodes has continued alone, as the arbiter or its heartbeats showed."""
 
     @property
     def may_lack_changes(self) -> bool:
@@ -83,7 +85,7 @@ class Survivor:
         wrote_last = all(data.last_primary == node for data in recorded)
         if group.name in self.held and (group.name in self.serving or wrote_last):
             return Prospect.CONTINUES
-        if not is_in_sync(group, node) or any(data.is_undecided for data in recorded):
+        if not is_in_sync(group, node) or any(data.is_undecided or group.name in self.outdated for data in recorded):
             return Prospect.OUTDATED if all(data.is_usable(node) for data in recorded) else Prospect.UNUSABLE
         is_stopped = assignment.stopped and assignment.previous_node in ("", node) and not self.may_lack_changes
         is_complete = all(is_stopped and data.proves_sync for data in recorded) or len(group.candidates) == 1
@@ -142,19 +144,23 @@ class Survivor:
 
     def _rewrite_replica_records(self, group: Group, resources: Mapping[str, Resource]) -> GroupRecord:
         node, record, prospect = self.config.name, group.record, self._prospect_of(group)
-        is_source = prospect in (Prospect.CONTINUES, Prospect.COMPLETE, Prospect.UNCERTAIN)
+        others = {*group.nodes_by_priority} - {node}
+        if prospect in (Prospect.CONTINUES, Prospect.COMPLETE, Prospect.UNCERTAIN):
+            source = node
+        else:
+            source = min(others, default="") if group.name in self.outdated else ""
         # The entries that this log lacks may have changed which of several other replicas is the newest.
-        is_unknown = self.may_lack_changes and len({*group.nodes_by_priority} - {node}) > 1
+        is_unknown = self.may_lack_changes and len(others) > 1
         for data in (data for data in data_of(group) if data.is_recorded):
-            if is_source:
-                record = data.without_peer(record, node, is_at_risk=False)
+            if source:
+                record = data.without_peer(record, source, is_at_risk=False)
             elif is_unknown:
                 generation = NewGeneration(is_restore=True, level=self.machine.cluster_level)
                 record = data.in_new_generation(record, generation, "")
             rank = self.membership.names.index(node)
             record = data.ahead_of_absent_nodes(record, rank, is_running=prospect is Prospect.CONTINUES)
-            for name in resources.keys() & data.resources if is_source or is_unknown else ():
-                data.reset_status(resources[name].status, node if is_source else "")
+            for name in resources.keys() & data.resources if source or is_unknown else ():
+                data.reset_status(resources[name].status, source)
         if cluster_policy.current_record(self.machine, self.config).mode.may_have_tokens:
             return record
         return replace(record, copies={name: replace(entry, owner="") for name, entry in record.copies.items()})

@@ -98,7 +98,7 @@ def _not_a_voting_server(config: NodeConfig) -> Refused:
 
 def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Journal]:
     machine, journal, members = generations.replay_log(directory, config)
-    if machine.cluster() is None or not journal.voting:
+    if machine.cluster() is None or not (journal.voting or config.name in members.current.left_behind):
         raise Refused(
             msg(
                 "peer_replacement.no_state",
@@ -106,9 +106,9 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
                 node=config.name,
             )
         )
-    if machine.cluster_level < cluster_level.LAST_NODE:
+    if machine.cluster_level < cluster_level.SURVIVOR:
         feature = msg("feature.survivor", "continuing with one member")
-        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.LAST_NODE))
+        raise Refused(cluster_level.upgrade_required_message(feature, cluster_level.SURVIVOR))
     me = members.current.get(config.name)
     if me is None or not me.is_voter or me.site != machine.primary_site or machine.next_generation_starter:
         raise _not_a_voting_server(config)
@@ -133,7 +133,8 @@ def _inspect(config: NodeConfig, directory: LogDirectory) -> tuple[Survivor, Jou
     held = {entry["group"]: entry["planned"][0] for entry in guard["groups"] if entry["permitted"]}
     serving = frozenset(group_state_files.read(config.run_dir, group_state_files.GroupState.SERVING))
     absent = frozenset(member.name for member in others) - responding
-    return Survivor(config, machine, members.current, absent, held, serving), journal
+    outdated = frozenset((guard.get("arbiter") or guard.get("gateway") or {}).get("peer_standalone", ()))
+    return Survivor(config, machine, members.current, absent, held, serving, outdated), journal
 
 
 @contextmanager

@@ -57,9 +57,9 @@ class Membership:
     def get(self, name: str) -> Member | None:
         return next((m for m in self.members if m.name == name), None)
 
-    def survivor_term_for(self, name: str) -> int:
-        """Return ``survivor_term`` if the survivor left the named member behind, or else 0."""
-        return self.survivor_term if name in self.left_behind else 0
+    def survivor_term_for(self, sender: str, receiver: str) -> int:
+        """Return ``survivor_term`` if the receiver was left behind and the sender could give it a new log, or 0."""
+        return self.survivor_term if receiver in self.left_behind and sender in self.voters else 0
 
     def with_member(self, member: Member) -> Membership:
         """Return the membership with a new member. A future voter starts as a learner."""

@@ -338,7 +338,7 @@ class RaftEngine:
                 get_log_identity=core.log_identity,
                 has_membership=lambda: core.membership_stored_in_log is not None,
                 get_generation=lambda: core.membership.generation,
-                get_survivor_term=lambda peer: core.membership.survivor_term_for(peer),
+                get_survivor_term=lambda peer: core.membership.survivor_term_for(core.name, peer),
                 is_serving=core.competitors.is_serving,
                 on_other_generation=self._on_other_generation,
                 get_allowed_silence=lambda: self._timing.leader_fallback,
