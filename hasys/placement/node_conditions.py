@@ -43,6 +43,8 @@ DISK_NOT_WRITABLE = msg("node_condition.disk_failed", "its disk is not writable"
 NOT_SEEN_YET = NodeCondition(NodeState.NOT_READY, msg("node_condition.not_seen_yet", "no contact yet"))
 """The condition of a node about which this leader knows nothing yet."""
 NO_AGENT = NodeCondition(NodeState.NOT_READY, msg("node_condition.no_agent", "its agent is not running"))
+MAX_RETURN_GRACE_SECONDS = 10.0
+"""The longest time for which a new leader waits for the node of a frozen group."""
 
 
 def discovery_timeout(view: ClusterView) -> float:
@@ -64,6 +66,20 @@ def discovery_deadline(view: ClusterView) -> float:
     return view.leader_since + (cold_start_grace_seconds(view) if view.cold else discovery_timeout(view))
 
 
+def return_grace_seconds(node: Node, view: ClusterView) -> float:
+    """Return how much longer a new leader listens for a node that may have frozen a group with replicated data.
+
+    After a switch reboot the ports come up one by one, and a failover would restart a database that could continue. The
+    wait is a fraction of the time without a leader, so it does not apply when only one member has failed.
+    """
+    outage = view.leader_since - view.silent_since
+    if view.cold or outage < 2 * view.timing.ttl or node.seen.boot_id or node.record.state is NodeState.LOST:
+        return 0.0
+    groups = (group for group in view.groups.values() if group.assignment.node == node.name)
+    has_replicas = any(group.has_directories or group.replicas for group in groups)
+    return min(outage / 4, MAX_RETURN_GRACE_SECONDS) if has_replicas else 0.0
+
+
 def earlier_grants_expiry(view: ClusterView) -> float:
     """Return the time at which all grants of earlier leaders have expired, so that groups can change nodes."""
     return view.silent_since + add_clock_drift_margin(view.timing.ttl)
@@ -71,7 +87,8 @@ def earlier_grants_expiry(view: ClusterView) -> float:
 
 def node_timeout_start_time(node: Node, view: ClusterView) -> float:
     """Return the time from which the node's timeout counts."""
-    base = max(view.silent_since, discovery_deadline(view) - view.timing.suspicion_timeout)
+    expected_by = discovery_deadline(view) + return_grace_seconds(node, view)
+    base = max(view.silent_since, expected_by - view.timing.suspicion_timeout)
     last = last_contact(node, view)
     return base if last is None else max(last, base)
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
-from hasys.model.cluster_view import ClusterView, Node, Role
-from hasys.model.placement_records import NodeState
+from hasys.model.cluster_view import ClusterView, Group, Node, Role
+from hasys.model.placement_records import Assignment, GroupRecord, NodeState
 from hasys.model.timing import PROFILES, Timing
 from hasys.placement.node_conditions import cold_start_grace_seconds, discovery_timeout, node_loss_deadline
 from tests.support.messages import english
@@ -88,6 +90,18 @@ def test_losing_leader_and_active_together_needs_one_suspicion_timeout(timing: T
 def test_absent_node_gets_boot_grace_after_cold_start(timing: Timing) -> None:
     view = leader_view(timing, cold=True)
     assert node_loss_deadline(Node("n1"), view) == pytest.approx(cold_start_grace_seconds(view))
+
+
+@pytest.mark.parametrize(
+    ("outage", "has_directories", "grace"), [(1.5, True, 0), (8, True, 2), (60, True, 10), (60, False, 0)]
+)
+def test_node_with_replicated_data_gets_time_to_return_after_a_long_outage(outage, has_directories, grace) -> None:
+    group = Group("db", has_directories=has_directories, record=GroupRecord(assignment=Assignment(node="n1", epoch=1)))
+    view = replace(leader_view(PROFILES["default"], since=outage), groups={"db": group})
+    usual = outage + discovery_timeout(view)
+    assert node_loss_deadline(Node("n1"), view) == pytest.approx(usual + grace)
+    assert node_loss_deadline(Node("n2"), view) == pytest.approx(usual)
+    assert condition_at(node_seen_at(outage + 0.1), outage + 1.1, view).is_lost, "it returned, and then failed"
 
 
 def test_not_ready_condition_has_reason() -> None:
