@@ -121,6 +121,8 @@ class GuardSnapshot:
     """
     boot: str = ""
     """An ID that changes with each start of the guard, or "" if the guard's version does not report it."""
+    frozen: frozenset[str] = frozenset()
+    """The groups that the agent must not touch until the guard permits or revokes them."""
 
 
 class GuardClient:
@@ -161,6 +163,7 @@ class GuardClient:
             parse_fence_reports(reply),
             frozenset(reply.get("tokens", ())),
             reply.get("boot", ""),
+            frozenset(reply.get("frozen", ())),
         )
 
     async def submit(self, request: protocol.Request) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
@@ -25,6 +25,7 @@ from hasys.guard.event_loop import Timer
 from hasys.guard.fence import FenceJob, describe_leftover, present_entries
 from hasys.guard.fence_plan_entries import Address, AnyAddress, RelayEntry, rewrites_frames
 from hasys.guard.fence_tracker import FenceTracker
+from hasys.guard.freezer import Freezer
 from hasys.guard.gateway import Gateway
 from hasys.guard.injected_dependencies import GuardDependencies, PolicySource
 from hasys.guard.ownership_tokens import TokenStore
@@ -39,6 +40,7 @@ from hasys.lease import holder_actions as lease
 from hasys.lease.arbiter_locks import ArbiterLocks
 from hasys.lease.connectivity_probe import MAGIC, ProbeReply
 from hasys.lease.connectivity_probe import decode as decode_probe
+from hasys.lease.frozen_groups import FreezeScope
 from hasys.lease.group_hold_rules import MAJORITY
 from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardHealth, LeaderHint, decode, encode
 from hasys.model import cluster_level, compat
@@ -72,6 +74,8 @@ class Guard:
         self.fences = FenceTracker(
             deps, self.state, fence_jobs, self.crash_log, self.overrides, self._block_groups, self._on_fenced
         )  # fmt: skip
+        self._freezer = Freezer(deps, self.state, self._block_groups)
+        holder.get_freeze_scope = self._get_freeze_scope
         self.store_prober = StoreProber(deps, self.state)
         self.tokens: TokenStore | None = None
         self._create_policy_components()
@@ -81,6 +85,7 @@ class Guard:
         self.agent_seen_at = deps.clock()
         """When the agent last showed that it is responsive."""
         self.agent_connected_at = -math.inf
+        self._ping_due_at = math.inf
         self.networks: tuple[InterfaceFault, ...] | None = None  # None until an agent reports them
         self.releasing: set[str] = set()
         """The groups whose release has started. Their addresses stay blocked until their next plan."""
@@ -100,6 +105,7 @@ class Guard:
         self.overrides.end_expired_on_startup()
         if self.tokens is not None:
             self.tokens.start()
+        self.fence_frozen_groups()
         self._start_clone_detection()
         for stored in tuple(self.persistent_state.plans.values()):
             if not stored.permitted:
@@ -107,7 +113,7 @@ class Guard:
                 self.apply(self.deps.holder.register_plan(plan.group, plan.epoch, plan.version, self.now())[1])
         self.deps.watchdog.start(
             WatchdogCallbacks(
-                is_holding=lambda: bool(self.persistent_state.held),
+                is_holding=lambda: bool(self.persistent_state.running),
                 is_fencing=lambda: bool(self.fences.jobs),
                 on_lost=lambda reason: self.apply(self.deps.holder.revoke_all_groups(reason)),
             )
@@ -125,6 +131,8 @@ class Guard:
         """Give up expired groups, send a keep-alive if one is due, and schedule the next call."""
         holder, now = self.deps.holder, self.now()
         self.apply(holder.expire(now))
+        if holder.frozen:
+            self.apply(self._freezer.check())
         now = self.now()
         if holder.schedule.is_due(now):
             message, targets = holder.make_keepalive(now, self.health())
@@ -132,6 +140,7 @@ class Guard:
                 lingering = tuple(
                     (group, epoch, self.fences.is_fencing(group))
                     for group, epoch in self.persistent_state.held_groups_with_non_addresses
+                    if group not in holder.frozen
                 )
                 cannot_self_fence = self.fences.emergency_reset.is_disabled
                 if lingering or cannot_self_fence:
@@ -140,6 +149,8 @@ class Guard:
                 message = replace(
                     message, instances=holder.instances.states_for_keepalive(), share_seq=holder.instances.share_seq
                 )
+            if self.persistent_state.level >= cluster_level.FREEZING:
+                message = holder.add_freeze_report(message, now)
             self.deps.sockets.send(
                 targets, encode(message, self.deps.key), now, all_networks=holder.schedule.was_broadcast
             )
@@ -308,11 +319,15 @@ class Guard:
                     if self._permit_and_unblock_group(effect) and group != requested_group:
                         self.deps.push({"event": "permitted", "group": group, "epoch": epoch})
                 case lease.Extend(until):
-                    self._fence_revoked_groups(self.filters.extend(until))
-                    if until.keys() >= self.persistent_state.held:
+                    self._extend_in_kernel(until)
+                    if until.keys() >= self.persistent_state.running:
                         self.deps.watchdog.on_grant()
                 case lease.Revoke():
                     revoked.append(effect)
+                case lease.Freeze(groups, reason):
+                    self.apply(self._freezer.freeze(groups, reason))
+                case lease.Thaw(permit):
+                    self._thaw(permit)
                 case lease.SetBuckets():
                     self._fence_revoked_groups(self.filters.buckets.apply(effect))
                 case lease.LeaseValidityChanged(valid):
@@ -359,6 +374,39 @@ class Guard:
         self._fence_revoked_groups(lost)
         return all(revoke.group != permit.group for revoke in lost)
 
+    def _extend_in_kernel(self, until: Mapping[str, float]) -> None:
+        if lost := self.filters.extend(until):
+            self.apply(self.deps.holder.expire(self.now()))  # A stall in the middle of a renewal is an expiry too.
+            self._fence_revoked_groups([revoke for revoke in lost if revoke.group not in self.deps.holder.frozen])
+
+    # ---- Freezing
+    def _get_freeze_scope(self, group: str) -> FreezeScope:
+        is_ending = group in self.releasing or self.fences.is_fencing(group)
+        return FreezeScope.NEVER if is_ending else self._freezer.scope_of(group)
+
+    def _thaw(self, permit: lease.Permit) -> None:
+        """Unblock the addresses first, because the kernel refuses that if this process has stalled since the grant."""
+        if self.fences.is_fencing(permit.group) or not self._permit_and_unblock_group(permit):
+            return
+        if revoked := self._freezer.thaw(permit.group):
+            self.apply(revoked)
+        else:
+            self.deps.push({"event": "permitted", "group": permit.group, "epoch": permit.epoch})
+
+    def fence_frozen_groups(self) -> None:
+        """Fence the frozen groups when the guard stops or starts. The evidence for a thaw is only in its memory."""
+        reason = msg("guard_freeze.guard_stopped", "the guard stopped while the group was frozen")
+        self.apply(self._freezer.revoke(self.persistent_state.frozen, reason))
+
+    def _fence_if_frozen(self, group: str, cause: str) -> None:
+        if group in self.deps.holder.frozen:
+            self.apply(self.deps.holder.revoke_group(group, cause))
+
+    def _check_not_frozen(self, group: str) -> None:
+        """Refuse a request that the agent sent just before the freeze killed it."""
+        if group in self.deps.holder.frozen:
+            raise Refused(msg("guard_freeze.refused", "group {group} is frozen on this node", group=group))
+
     # ---- Fencing
     def _fence_revoked_groups(self, revoked: list[lease.Revoke]) -> None:
         if revoked:
@@ -400,6 +448,9 @@ class Guard:
         Without an agent, nothing would repair or stop the groups.
         """
         self.deps.push({"event": "ping"})
+        # The agent had no ping to answer while this process was stalled.
+        self.agent_seen_at = min(self.now(), self.agent_seen_at + max(0.0, self.now() - self._ping_due_at))
+        self._ping_due_at = self.now() + PING_INTERVAL_SECONDS
         self._node_problem = self.deps.node_problem()
         self.apply(self.filters.buckets.open_all_buckets_if_alone(self.now(), self.takeover.owns_whole_farm))
         unresponsive_for = self.now() - self.agent_seen_at
@@ -413,7 +464,7 @@ class Guard:
                     )
                 )
             )
-        self.deps.loop.call_at(self.now() + PING_INTERVAL_SECONDS, self._ping_agent)
+        self.deps.loop.call_at(self._ping_due_at, self._ping_agent)
 
     def _is_agent_restarting(self) -> bool:
         announced_at = self.deps.agent_restart_announced_at()
@@ -441,7 +492,7 @@ class Guard:
         if any(isinstance(effect, lease.Extend) for effect in effects):
             # The pair lease, the records and quorum overrides extend their groups at different moments.
             now, held = self.now(), self.deps.holder.held_groups()
-            if {group for group in held if held[group].until > now} >= self.persistent_state.held:
+            if {group for group in held if held[group].until > now} >= self.persistent_state.running:
                 self.deps.watchdog.on_grant()
         if self.gateway is not None and self.gateway.rights.lease.is_peer_excluded:
             self._take_over_eligible_groups()  # The periodic check would add up to half a second to the outage.
@@ -465,6 +516,7 @@ class Guard:
         Raise ``StaleEpoch`` or ``Refused`` if the plan cannot be accepted.
         """
         group = plan.group
+        self._check_not_frozen(group)
         if self.fences.is_fencing(group):
             raise Refused(_being_fenced_message(group))
         if self.deps.address_filter is None and any(isinstance(e, AnyAddress) for e in plan.entries):
@@ -552,6 +604,7 @@ class Guard:
         if self.gateway is not None and not by_policy:
             self.gateway.check_override(group)
         epoch = self.overrides.start(group, epoch, cause, self.now(), by_policy=by_policy)
+        self._fence_if_frozen(group, cause)
         self.tick()
         return epoch
 
@@ -560,6 +613,7 @@ class Guard:
         effects = self.overrides.stop_or_fence_group(group, cause, agent_connected=self.agent_connected)
         self.takeover.suppressed.add(group)
         self.apply(effects)
+        self._fence_if_frozen(group, cause)
 
     def acknowledge_reports(self, kind: type[undelivered_reports.Report], serial: int) -> None:
         """Discard the reports of this kind up to ``serial``, which the store has received. May raise ``Refused``."""
@@ -584,6 +638,7 @@ class Guard:
 
         Raise ``Refused`` if the release cannot be persisted.
         """
+        self._check_not_frozen(group)
         if self.fences.is_fencing(group):
             return [
                 msg(
@@ -612,6 +667,7 @@ class Guard:
 
     def detach(self, group: str, epoch: int, addresses: Collection[str]) -> None:
         """Release a group and leave everything of it in place, with its addresses unfiltered. May raise ``Refused``."""
+        self._check_not_frozen(group)
         if self.fences.is_fencing(group):
             raise Refused(_being_fenced_message(group))
         stored = self.persistent_state.plans.get(group)

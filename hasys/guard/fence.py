@@ -61,6 +61,8 @@ class FenceJob:
     block: Callable[[Iterable[str]], None]
     """Blocks the addresses of the given groups in the kernel. It must not raise."""
     machine: LinuxMachine
+    frozen_cgroups: Sequence[str] = ()
+    """The cgroups to thaw once their processes are dead. Otherwise the next process in them would never run."""
     steps: dict[str, float] = field(default_factory=dict)
     """The seconds from the start until each step first completed: agent, muted, addresses, processes and mounts."""
     blockers: Sequence[str] = ()
@@ -149,6 +151,8 @@ class FenceJob:
         if not alive:  # a live process could write to the underlying directory
             for path in fuse_paths:
                 self.machine.unmount_fuse(path)
+            for path in self.frozen_cgroups:
+                self.machine.thaw_cgroup(path)
         still_mounted = [
             msg("guard_fence.still_served", "{path} is still served", path=path)
             for path in fuse_paths
@@ -231,6 +235,21 @@ class LinuxMachine:
 
     def kill_cgroup(self, path: str) -> None:
         cgroup.kill(path)
+
+    def can_freeze(self, paths: Iterable[str]) -> bool:
+        return all(map(cgroup.can_freeze, paths))
+
+    def freeze_cgroup(self, path: str) -> list[str]:
+        """Freeze the matching cgroups, and return those that were not frozen before."""
+        return cgroup.freeze(path)
+
+    def thaw_cgroup(self, path: str) -> None:
+        cgroup.thaw(path)
+
+    def has_unfrozen_processes(self, path: str) -> bool:
+        return any(
+            not cgroup.is_frozen(match) and cgroup.is_populated(match) for match in cgroup.expand_wildcards(path)
+        )
 
     def has_live_processes(self, path: str) -> bool:
         """Return whether any process in the cgroup can still execute an instruction."""

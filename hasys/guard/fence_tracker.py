@@ -70,8 +70,11 @@ class FenceTracker:
             targets.append(StoredPlan(given_up, permitted=bool(stored and stored.permitted)))
         if not targets:
             return
-        agent = persistent.agent if any(target.permitted and target.entries for target in targets) else None
-        job = FenceJob(tuple(targets), agent, reason, self._deps.clock(), self._block, self._deps.machine)
+        # The agent that started a frozen group is dead already, and its successor does not touch the group.
+        is_active = any(t.permitted and t.entries and t.plan.group not in persistent.frozen for t in targets)
+        agent = persistent.agent if is_active else None
+        frozen = [path for target in targets if target.plan.group in persistent.frozen for path in target.cgroups]
+        job = FenceJob(tuple(targets), agent, reason, self._deps.clock(), self._block, self._deps.machine, frozen)
         self.jobs.append(job)
         self._crash_log.write_state_if_changed(persistent)
         self._advance_fence_job(job)

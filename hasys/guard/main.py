@@ -1,7 +1,7 @@
 """The guard process, which assembles the components, hardens itself and serves until it is asked to stop.
 
 The guard does not fence when it stops. The kernel blocks the addresses that it holds when their lease expires. A
-planned stop hands the groups over first.
+planned stop hands the groups over first. Only frozen groups are fenced, because no later guard would thaw them.
 """
 
 from __future__ import annotations
@@ -65,6 +65,8 @@ GC_INTERVAL_SECONDS = 60.0
 
 Objects created at startup are frozen, so each collection is short.
 """
+FINAL_FENCE_SECONDS = 2.0
+"""How long a stopping guard waits for the fence of its frozen groups."""
 MAX_PROBLEM_CHARS = 500
 """The maximum length of a problem message that another process asks the guard to report."""
 
@@ -105,6 +107,7 @@ class GuardProcess:
             if self.node_cgroup is not None:
                 for part in ("agent", "groups"):
                     cgroup.kill(self.node_cgroup / part)
+                cgroup.kill_frozen(self.node_cgroup)
             self.state_file.save(PersistentState(candidate_addresses=self.saved_addresses))
             return PersistentState(candidate_addresses=self.saved_addresses)
 
@@ -237,6 +240,7 @@ class GuardProcess:
                 "install --apply'"
             )
         self.loop.run()
+        self._fence_frozen_groups()
         server.close()
         self.sockets.close()
         if message := watchdog.stop():
@@ -250,6 +254,12 @@ class GuardProcess:
                 else ""
             )
         )
+
+    def _fence_frozen_groups(self) -> None:
+        self.guard.fence_frozen_groups()
+        deadline = self.clock() + FINAL_FENCE_SECONDS
+        while self.guard.persistent_state.frozen and self.clock() < deadline:
+            self.loop.run_once()
 
     def _stop_on_signals(self) -> None:
         read_end, write_end = socket.socketpair()

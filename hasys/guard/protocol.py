@@ -20,6 +20,7 @@ from typing import Any, TypeAlias
 from hasys.guard import json_fields
 from hasys.guard.fence_plan_entries import Address, PlanEntry, entry_from_json, parse_address
 from hasys.guard.json_fields import BadMessage, is_bounded_integer, parse_object
+from hasys.lease.frozen_groups import FreezeScope
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.value_class import value_class
@@ -84,6 +85,8 @@ class Plan:
     entries: tuple[PlanEntry, ...]
     patience: float = DEFAULT_UNMOUNT_SECONDS
     """The seconds after the end of the lease within which the disks must be released. Other nodes rely on this."""
+    freeze: FreezeScope = FreezeScope.NEVER
+    """When the guard may freeze the group instead of fencing it. Older versions omit or ignore the field."""
 
 
 @value_class
@@ -289,6 +292,7 @@ def plan_to_json(plan: Plan) -> dict[str, Any]:
         "version": plan.version,
         "entries": [e.to_json() for e in plan.entries],
         **({} if plan.patience == DEFAULT_UNMOUNT_SECONDS else {"patience_ms": math.ceil(plan.patience * 1000)}),
+        **({"freeze": plan.freeze.value} if plan.freeze else {}),
     }
 
 
@@ -302,7 +306,8 @@ def plan_from_json(raw: Mapping[str, Any]) -> Plan:
         json_fields.get_number(raw, "patience_ms") / 1000 if "patience_ms" in raw else DEFAULT_UNMOUNT_SECONDS
     )
     epoch, version = json_fields.get_number(raw, "epoch"), json_fields.get_number(raw, "version")
-    return Plan(json_fields.get_name(raw, "group"), epoch, version, entries, unmount_timeout)
+    freeze = next((scope for scope in FreezeScope if scope == raw.get("freeze")), FreezeScope.NEVER)
+    return Plan(json_fields.get_name(raw, "group"), epoch, version, entries, unmount_timeout, freeze)
 
 
 def _parse_request_body(raw: Mapping[str, Any]) -> Request:

@@ -162,6 +162,7 @@ class RequestHandler:
             "lease": {"valid": valid, "epoch": epoch, "remaining_ms": int(remaining * 1000)},
             "plans": [protocol.plan_to_json(s.plan) for s in plans.values()],
             "permitted": [[g, s.plan.epoch] for g, s in plans.items() if self._is_permitted(g, s.plan.epoch)],
+            "frozen": sorted(guard.deps.holder.frozen),
             "released": [[g, e] for g, e in guard.persistent_state.released_epochs.items()],
             "tokens": dict(guard.persistent_state.tokens),
             **self._overrides_and_reports(),
@@ -256,6 +257,7 @@ class RequestHandler:
                 "named": [held.epoch, held.version] if held else None,
                 "remaining_ms": max(0, int((held.until - now) * 1000)) if held and held.until > now else 0,
                 "permitted": stored is not None and self._is_permitted(group, stored.plan.epoch),
+                **({"frozen": True} if group in self._guard.deps.holder.frozen else {}),
                 **self._bucket_status(group),
             })  # fmt: skip
         return groups

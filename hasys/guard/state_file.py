@@ -117,6 +117,8 @@ class PersistentState:
     """
     level: int = BASE_LEVEL
     """The cluster level that every store supports, as the agent last reported it. It never decreases."""
+    frozen: frozenset[str] = frozenset()
+    """The groups whose cgroups may be frozen (:mod:`hasys.guard.freezer`)."""
 
     def with_override(
         self, group: str, override: StoredOverride | None, cause: str = "", time: float = 0.0, *, adopted: bool = False
@@ -198,12 +200,18 @@ class PersistentState:
     def with_released(self, group: str, epoch: int) -> PersistentState:
         """Return the state in which the group is released at ``epoch`` and below."""
         plans = {g: s for g, s in self.plans.items() if g != group or s.plan.epoch > epoch}
-        return replace(self, plans=plans, released_epochs=with_released_epoch(self.released_epochs, group, epoch))
+        released_epochs = with_released_epoch(self.released_epochs, group, epoch)
+        return replace(self, plans=plans, released_epochs=released_epochs, frozen=self.frozen.intersection(plans))
 
     @cached_property
     def held(self) -> frozenset[str]:
         """The groups that were permitted to start here, and so may have addresses, processes or mounts here."""
         return frozenset(group for group, stored in self.plans.items() if stored.permitted)
+
+    @cached_property
+    def running(self) -> frozenset[str]:
+        """The held groups that are not frozen. The watchdog must end them unless their lease is renewed."""
+        return self.held - self.frozen
 
     @cached_property
     def held_groups_with_non_addresses(self) -> tuple[tuple[str, int], ...]:
@@ -293,6 +301,7 @@ def _to_json(state: PersistentState) -> dict[str, Any]:
         "tokens": dict(state.tokens),
         "met": state.up_to_date,
         "level": state.level,
+        **({"frozen": sorted(state.frozen)} if state.frozen else {}),
     }
 
 
@@ -317,6 +326,7 @@ def _from_json(raw: Mapping[str, Any]) -> PersistentState:
         {str(g): int(e) for g, e in raw.get("tokens", {}).items()},
         bool(raw.get("met", False)),
         int(raw.get("level", BASE_LEVEL)),
+        frozenset(raw.get("frozen", ())).intersection(plans),
     )
 
 

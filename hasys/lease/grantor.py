@@ -45,6 +45,7 @@ from hasys.config import GATEWAY, SAFE
 from hasys.config.policy_mode import Mode
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.farm_grants import FarmGrantor
+from hasys.lease.frozen_groups import OBJECTION_TTLS
 from hasys.lease.group_hold_rules import (
     LOCK_LIFETIME_TTLS,
     MAJORITY,
@@ -69,6 +70,8 @@ from hasys.model.timing import Timing, add_clock_drift_margin
 MAX_HANDOVERS = 4_096
 """The maximum number of unread handovers that are retained for the history."""
 _NEVER = float("inf")
+_MAX_UNDISPUTED_SECONDS = 1e6
+"""The value of ``Grant.undisputed`` if there is no other guard."""
 _MAX_BOOTS = 8
 """The number of boots per node whose sequence numbers are remembered."""
 _MAX_SENT_GRANTS = 64
@@ -514,6 +517,7 @@ class Grantor(PossibleHolders):
         self._highest_epochs: dict[str, int] = {}
         """The highest epoch of each group that this leader has granted or seen reported as held."""
         self._latest_expiry = self._old_ttl_expiry = -_NEVER
+        self._term_started_at = -_NEVER
         self._groups_by_node: dict[str, list[tuple[str, GroupAssignment]]] = {}
         self._facts_changed = False
         self._farms = FarmGrantor(
@@ -535,6 +539,7 @@ class Grantor(PossibleHolders):
         no earlier leader.
         """
         self._proof = proof
+        self._term_started_at = proof.t_q
         self._grant_records.clear()
         self._highest_epochs.clear()
         self._farms.reset()
@@ -783,9 +788,31 @@ class Grantor(PossibleHolders):
             self.timing.ttl, tuple(named), tuple(withheld), probe,
             aligned_period(self.timing, now - proof.t_q, guard.slot), self.timing.fence_budget, tuple(continued),
             share_seq, shares, not probe and self._is_peer_excused(keepalive.node),
+            self._undisputed_seconds(keepalive.node, now) if keepalive.frozen else None,
         )  # fmt: skip
         guard.record_grant(grant, keepalive.boot, proof.t_q, now)
         return grant
+
+    def _undisputed_seconds(self, node: str, now: float) -> float | None:
+        """Return :attr:`Grant.undisputed` for this node, or None while the report of another guard is awaited.
+
+        With a majority, a guard that stays silent is ignored, as it is for a start: whoever starts a quorum override
+        confirms that no majority forms out of that node's reach.
+        """
+        seconds = _MAX_UNDISPUTED_SECONDS
+        for other, guard in self._guards.items():
+            if other == node or other in self._third_members:
+                continue
+            if guard.last is not None and guard.last_seen is not None:
+                reported = (guard.last.override_age or 0.0) / add_clock_drift_margin(1.0)
+                seconds = min(seconds, reported + now - guard.last_seen)
+            elif self._is_excused(other):  # The confirmation says nothing about the time before it.
+                seconds = min(seconds, now - self._term_started_at)
+            elif self.freed_by is not ReassignmentCondition.EXPIRY:
+                return 0.0
+            elif now < self._term_started_at + OBJECTION_TTLS * self.timing.ttl:
+                return None
+        return seconds
 
     def _proof_time(self, keepalive: KeepAlive, *, probe: bool) -> float:
         """Return the time on the leader's clock at which it last knew that it may grant a lease to this guard.
@@ -904,6 +931,8 @@ class Grantor(PossibleHolders):
             return WAIT_FOR_EVENT
         if self._is_last_node_mode and node in self._fenced:
             return WAIT_FOR_EVENT  # The leader may be about to stop waiting for this node.
+        if group in keepalive.frozen and self._undisputed_seconds(node, now) is None:
+            return WAIT_FOR_EVENT  # A grant would keep this leader from adopting another node's quorum override.
         reports_held = guard.held.get(group, -1) == epoch
         if assignment.node != node:
             superseded = assignment.revoked or not reports_held or self._highest_epochs.get(group, -1) > epoch

@@ -14,13 +14,14 @@ extends and what ends each right.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
 from hasys.config import ARBITER
 from hasys.config.policy_mode import DISARMED, Mode
 from hasys.lease.disk_lock import ClaimTable
+from hasys.lease.frozen_groups import OBJECTION_TTLS, FreezeScope, FrozenGroup, GuardHistory
 from hasys.lease.group_hold_rules import (
     LOCK_LIFETIME_TTLS,
     MAJORITY,
@@ -31,7 +32,16 @@ from hasys.lease.group_hold_rules import (
     RenewalSource,
     mode_on_wire,
 )
-from hasys.lease.holder_actions import Effect, Extend, GrantIgnored, OverrideRenewalStopped, Permit, Revoke
+from hasys.lease.holder_actions import (
+    Effect,
+    Extend,
+    Freeze,
+    GrantIgnored,
+    OverrideRenewalStopped,
+    Permit,
+    Revoke,
+    Thaw,
+)
 from hasys.lease.holder_farm_buckets import FarmInstances
 from hasys.lease.holder_state import (
     EpochTracker,
@@ -45,7 +55,7 @@ from hasys.lease.holder_state import (
 )
 from hasys.lease.keepalive_schedule import KeepAliveSchedule
 from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
 from hasys.model.timing import Timing, add_clock_drift_margin, format_seconds
 
@@ -62,6 +72,13 @@ _LATE_WAKEUP_SECONDS = 0.005
 """The wake-up delay above which the reason for a revocation mentions the delay."""
 REVOKED_BY = "revoked by"
 """The beginning of the cause with which a group is given up because a grant no longer names it."""
+_DISPUTED = msg("lease.disputed", "another node may have run the group while it was frozen")
+
+
+def _describe_revocation(grant: Grant) -> str:
+    return msg(
+        "lease.revoked", "{en_phrase} {node} in term {term}", en_phrase=REVOKED_BY, node=grant.leader, term=grant.term
+    )
 
 
 class GroupLocks(Protocol):
@@ -140,6 +157,9 @@ class LeaseHolder:
         self._held = restore_held_groups(restored, remaining or {}, usable_tokens, taken_over)
         self._earlier_rights_end = self._last_right_end()
         """The time on the local clock until which a right from another mode, or of the previous guard, may last."""
+        self.frozen: dict[str, FrozenGroup] = {}
+        self.get_freeze_scope: Callable[[str], FreezeScope] = lambda group: FreezeScope.NEVER
+        self.history = GuardHistory()
         self.instances = FarmInstances()
         self.unprobed: frozenset[str] = frozenset()  # another machine may have their addresses
         self.contested: frozenset[str] = frozenset()  # may run on a clone, so only an operator starts them
@@ -161,13 +181,16 @@ class LeaseHolder:
         The mode must already be durable. A repeated call completes what a restart of the guard has interrupted. Raise
         ``Refused``, without any effect, while a takeover depends on the present policy.
         """
+        effects: list[Effect] = []
         if mode.policy != self.policy:
             if any(held.right is HoldBasis.TAKEOVER for held in self._held.values()):
                 raise Refused(msg("policy_change.override_active", "a group is running without quorum"))
             self._earlier_rights_end = self._last_right_end()
             self.locks = self.claim_table = self.claim_table.without_claims()
+            reason = msg("lease.policy_changed", "the policy changed")
+            effects += [self._revoke_frozen_group(group, reason) for group in list(self.frozen)]
         self._set_rules(mode.policy, mode.stage, self._seed_ttl)
-        effects = self._acquire_tokens(now) if HoldBasis.TOKEN in self.rules else self._surrender_tokens()
+        effects += self._acquire_tokens(now) if HoldBasis.TOKEN in self.rules else self._surrender_tokens()
         return effects + self.expire(now)
 
     def _acquire_tokens(self, now: float) -> list[Effect]:
@@ -227,24 +250,35 @@ class LeaseHolder:
         """
         if self._awake_since is None:
             self._awake_since = now
-        effects: list[Effect] = []
+        self.history.on_wakeup(now, self.granted_ttl, has_override=bool(self.overrides()))
+        effects = self._revoke_overdue_frozen_groups(now)
+        to_freeze: dict[str, str] = {}
         for group, held in list(self._held.items()):
             late = now - (held.until - self.fence_budget)
             if late < 0:
                 continue
-            self._awake_since = now
+            # A node that was already alone would have kept serving without the stall, and no operator acts that fast.
+            if late >= self.isolation_timeout or not self.is_isolated(now - late):
+                self._awake_since = now
             on_expiry = self.rules[held.right].on_expiry
             if on_expiry is ExpiryAction.BLOCK or (
                 on_expiry is ExpiryAction.FENCE_UNLESS_SOLE_OWNER and self.locks.is_sole_owner(group)
             ):
                 del self._held[group]
             else:
+                self._awake_since = now
                 delay_note = (
                     msg("lease.late_wakeup", ", detected {duration} late", duration=format_seconds(late))
                     if _LATE_WAKEUP_SECONDS < late < _NEVER
                     else ""
                 )
-                effects.append(self._revoke_held_group(group, (msg("lease.expired", "lease expired") + delay_note)))
+                reason = msg("lease.expired", "lease expired") + delay_note
+                if self._try_to_freeze(group, reason, now):
+                    to_freeze[group] = reason
+                else:
+                    effects.append(self._revoke_held_group(group, reason))
+        if to_freeze:
+            effects.append(Freeze(tuple(to_freeze), next(iter(to_freeze.values()))))
         return effects + self._lease.poll_validity_change(now)
 
     def on_grant_ignored(self, now: float) -> None:
@@ -254,10 +288,85 @@ class LeaseHolder:
     def is_isolated(self, now: float) -> bool:
         """Return whether no leader has answered for so long that the groups this node ran last may start again.
 
-        Only the time since the guard started or last missed a deadline counts.
+        Only the time since the guard started or last missed a deadline counts, except for a short stall of a node that
+        was isolated before.
         """
         since = max(now if self._awake_since is None else self._awake_since, self.answered_at)
         return now - since >= self.isolation_timeout
+
+    # ------------------------------------------------------------------ Frozen groups
+    def _try_to_freeze(self, group: str, reason: str, now: float) -> bool:
+        """Freeze a group whose right has expired, unless nothing could prove later that it may continue."""
+        held, plan = self._held[group], self.epochs.plans.get(group)
+        if plan is None or plan.epoch != held.epoch or held.permitted_version in (None, _CARRIED_OVER):
+            return False
+        mark = self._lock_mark(group) if self.is_extended_by(held.right, RenewalSource.LOCK) else None
+        if held.until == -_NEVER or (held.override is not None and mark is None):
+            return False
+        ttl = self.granted_ttl
+        limit = self.get_freeze_scope(group).limit(ttl, has_stalled=self.history.has_stalled(now, ttl))
+        if limit:
+            self.frozen[group] = FrozenGroup(self._held.pop(group), reason, now + limit, mark, now)
+        return bool(limit)
+
+    def _lock_mark(self, group: str) -> Hashable | None:
+        """Return the present :attr:`FrozenGroup.lock_mark`. A claim on the arbiter leaves its ballot there forever."""
+        table = self.claim_table
+        if table.is_lock_held(group):
+            return table.claims[group].ballot, table.peer.max_ballot if table.peer else 0
+        return self.locks.is_sole_owner(group) or None
+
+    def _revoke_overdue_frozen_groups(self, now: float) -> list[Effect]:
+        """Give up the groups that have been frozen for too long, or whose lock the peer may have had."""
+        effects: list[Effect] = []
+        for group, frozen in list(self.frozen.items()):
+            if now >= frozen.fence_at:
+                reason = msg("lease.frozen_too_long", "no new lease arrived while the group was frozen")
+                effects.append(self._revoke_frozen_group(group, reason))
+            elif frozen.lock_mark not in (None, self._lock_mark(group)):
+                effects.append(self._revoke_frozen_group(group, _DISPUTED))
+        return effects
+
+    def _thaw_by_lock(self, now: float) -> list[Effect]:
+        """Thaw the groups whose lock is valid again and has never changed hands, if no leader is there to decide."""
+        effects = self._revoke_overdue_frozen_groups(now)
+        for group, frozen in list(self.frozen.items()):
+            until = self.locks.valid_until(group)
+            if frozen.lock_mark is None or until - self.fence_budget <= now or group in self.contested:
+                frozen.lock_invalid_at = now
+            elif now - max(frozen.lock_invalid_at, self.answered_at) >= OBJECTION_TTLS * self.granted_ttl:
+                effects.append(self._thaw(group, until))
+        return effects
+
+    def _thaw_or_revoke_by_grant(self, grant: Grant, until: float, now: float) -> list[Effect]:
+        """Thaw the frozen groups that no other node has run, and give up those that one may have run or will run."""
+        effects: list[Effect] = []
+        for group, frozen in list(self.frozen.items()):
+            key = group, frozen.held.epoch
+            is_named = any(named[:2] == key for named in grant.groups)
+            # The epoch of a takeover belongs to no assignment, even if the numbers are equal.
+            if frozen.held.override is not None or not (is_named or key in grant.withheld):
+                effects.append(self._revoke_frozen_group(group, _describe_revocation(grant)))
+            elif is_named and grant.undisputed is not None and until - self.fence_budget > now:
+                if not frozen.is_covered_by(grant.undisputed, now):
+                    effects.append(self._revoke_frozen_group(group, _DISPUTED))
+                elif group not in self.contested:
+                    effects.append(self._thaw(group, until))
+        return effects
+
+    def _thaw(self, group: str, until: float) -> Thaw:
+        held = self._held[group] = replace(self.frozen.pop(group).held, until=until)
+        assert held.permitted_version is not None
+        return Thaw(Permit(group, held.epoch, held.permitted_version, until))
+
+    def _revoke_frozen_group(self, group: str, reason: str) -> Revoke:
+        frozen = self.frozen.pop(group)
+        self.epochs.mark_epoch_revoked(group, frozen.held.epoch)
+        return Revoke(group, frozen.held.epoch, concat(frozen.reason, "; ", reason))
+
+    def add_freeze_report(self, message: KeepAlive, now: float) -> KeepAlive:
+        """Return the keep-alive with what a leader needs to thaw groups. Older stores do not understand that."""
+        return replace(message, frozen=tuple(self.frozen), override_age=self.history.override_age(now))
 
     # ------------------------------------------------------------------ Keep-alives
     def make_keepalive(self, now: float, health: GuardHealth = UNKNOWN_HEALTH) -> tuple[KeepAlive, tuple[str, ...]]:
@@ -296,7 +405,7 @@ class LeaseHolder:
         if self.is_isolated(now) and HoldBasis.TOKEN in self.rules:
             for group in self._tokens.owned:
                 effects += self._resume_group_with_token(group, now)
-        return effects + extended
+        return effects + extended + self._thaw_by_lock(now)
 
     def extend(self, until: Mapping[str, float]) -> list[Effect]:
         """Extend this node's right to run each of the given groups, but never shorten it.
@@ -333,6 +442,7 @@ class LeaseHolder:
         until = sent[0] - grant.age + grant.ttl
         effects += self._carry_over_to_granted_epochs(grant)
         effects += self._revoke_ungranted_groups(grant)
+        effects += self._thaw_or_revoke_by_grant(grant, until, now)
         if until - self.fence_budget > now:
             self._lease.until, self._lease.epoch = max(self._lease.until, until), grant.epoch
             effects += self._lease.poll_validity_change(now)
@@ -384,16 +494,7 @@ class LeaseHolder:
         """
         own = {(group, epoch) for group, epoch, _ in grant.groups} | {*grant.withheld, *grant.continued}
         return [
-            self._revoke_held_group(
-                group,
-                msg(
-                    "lease.revoked",
-                    "{en_phrase} {node} in term {term}",
-                    en_phrase=REVOKED_BY,
-                    node=grant.leader,
-                    term=grant.term,
-                ),
-            )
+            self._revoke_held_group(group, _describe_revocation(grant))
             for group, held in list(self._held.items())
             if (group, held.epoch) not in own
             and not (grant.probe and self.rules[held.right].on_probe is ProbeEffect.IGNORE)
@@ -404,7 +505,7 @@ class LeaseHolder:
         effects: list[Effect] = []
         extended: dict[str, float] = {}
         for group, epoch, version in grant.groups:
-            if epoch <= self.epochs.highest_stale_epoch(group):
+            if epoch <= self.epochs.highest_stale_epoch(group) or group in self.frozen:
                 continue
             held = self._held.get(group)
             if held is None or held.epoch != epoch:
@@ -436,19 +537,7 @@ class LeaseHolder:
             plan = self.epochs.plans.get(group)
             if plan is not None:
                 self.epochs.mark_epoch_revoked(group, plan.epoch)
-                effects.append(
-                    Revoke(
-                        group,
-                        plan.epoch,
-                        msg(
-                            "lease.revoked",
-                            "{en_phrase} {node} in term {term}",
-                            en_phrase=REVOKED_BY,
-                            node=grant.leader,
-                            term=grant.term,
-                        ),
-                    )
-                )
+                effects.append(Revoke(group, plan.epoch, _describe_revocation(grant)))
             else:
                 effects.append(self._tokens.drop(group))
         return effects
@@ -514,11 +603,13 @@ class LeaseHolder:
 
     def revoke_group(self, group: str, reason: str) -> list[Effect]:
         """Revoke one group, for example because its address filter failed or its deadline was missed."""
+        if group in self.frozen:
+            return [self._revoke_frozen_group(group, reason)]
         return [self._revoke_held_group(group, reason)] if group in self._held else []
 
     def revoke_all_groups(self, reason: str) -> list[Effect]:
-        """Revoke every held group, for example because the agent is gone or the address filter is broken."""
-        return [self._revoke_held_group(group, reason) for group in list(self._held)]
+        """Revoke every held or frozen group, for example because the agent is gone or the address filter is broken."""
+        return [effect for group in [*self.frozen, *self._held] for effect in self.revoke_group(group, reason)]
 
     def on_released(self, group: str, epoch: int, now: float) -> list[Effect]:
         """Record that the group has stopped on this node and will never run here at this epoch or a lower one.
@@ -529,6 +620,8 @@ class LeaseHolder:
         self.epochs.on_released(group, epoch)
         if group not in self.epochs.fencing:
             self._right_ends.pop(group, None)
+        if group in self.frozen and self.frozen[group].held.epoch <= epoch:
+            del self.frozen[group]
         if group in self._held and self._held[group].epoch <= epoch:
             del self._held[group]
         self.schedule.broadcast_now(now)
@@ -540,7 +633,8 @@ class LeaseHolder:
 
         The caller persists the override. Nothing is permitted until all grants of earlier leaders have expired, so that
         any node that was serving without a majority has given up by then. Raise ``Refused`` while a leader answers, and
-        :class:`StaleEpoch` for a stale epoch.
+        :class:`StaleEpoch` for a stale epoch. If the group is frozen, call :meth:`revoke_group` next, which then
+        revokes only the frozen epoch.
         """
         return self._begin_override(
             group,
@@ -597,6 +691,7 @@ class LeaseHolder:
             )
         self.epochs.check(group, override.epoch)
         self._held[group] = HeldGroup(override.epoch, _CARRIED_OVER, until, None, right, override)
+        self.history.on_wakeup(now, self.granted_ttl, has_override=True)
         self.schedule.broadcast_now(now)
         return override
 
@@ -640,12 +735,12 @@ class LeaseHolder:
         return right in self.rules and source in self.rules[right].extended_by
 
     def is_group_held_or_releasing(self, group: str) -> bool:
-        """Return whether the group is held or being fenced here, or its ownership token is being removed."""
-        return any(group in groups for groups in (self._held, self.epochs.fencing, self._tokens.dropping))
+        """Return whether the group is held, frozen or being fenced here, or its ownership token is being removed."""
+        return any(group in groups for groups in (self._held, self.frozen, self.epochs.fencing, self._tokens.dropping))
 
     def retained_groups(self) -> Mapping[str, int]:
         """Return the epoch of each group that this node may still act for, or 0 if it has only a claim."""
-        held = {group: h.epoch for group, h in self._held.items()}
+        held = {g: f.held.epoch for g, f in self.frozen.items()} | {g: h.epoch for g, h in self._held.items()}
         return {**dict.fromkeys(self.locks.claims, 0), **self._tokens.owned, **held, **self.epochs.fencing}
 
     def tokens(self) -> Mapping[str, int]:

@@ -42,6 +42,24 @@ class Revoke:
 
 
 @value_class
+class Freeze:
+    """Block the addresses of these groups and suspend their processes, or else call ``LeaseHolder.revoke_group``.
+
+    A restarted guard must revoke them, so persist this first.
+    """
+
+    groups: tuple[str, ...]
+    reason: str
+
+
+@value_class
+class Thaw:
+    """Resume the processes of a frozen group, and carry out ``permit``."""
+
+    permit: Permit
+
+
+@value_class
 class LeaseValidityChanged:
     """The node's lease became valid or expired. A node can have a lease that names no group."""
 
@@ -116,6 +134,8 @@ Effect = (
     | Permit
     | Extend
     | Revoke
+    | Freeze
+    | Thaw
     | LeaseValidityChanged
     | GrantIgnored
     | OverrideRenewalStopped

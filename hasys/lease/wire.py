@@ -149,6 +149,10 @@ class KeepAlive:
     instances: tuple[InstanceReport, ...] = ()
     share_seq: int = 0
     """The ``Grant.share_seq`` of the newest grant of buckets accepted in the term of ``confirmed``, or 0 if none."""
+    frozen: tuple[str, ...] = ()
+    """The groups whose programs are frozen (:mod:`hasys.lease.frozen_groups`). They are neither held nor lingering."""
+    override_age: float | None = None
+    """The seconds since this guard started or last had a quorum override or a takeover. Older guards omit it."""
 
 
 @value_class
@@ -198,6 +202,11 @@ class Grant:
     """The buckets that each farm instance may have open. An instance that is not listed may have none open."""
     is_peer_off: bool = False
     """Whether the grant rests on a confirmation that the other of two nodes is off, instead of that node's report."""
+    undisputed: float | None = None
+    """The seconds, on the leader's clock, for which no other node has run a group on its own authority.
+
+    It is set only for a guard with frozen groups.
+    """
 
     @property
     def epoch(self) -> int:
@@ -351,7 +360,7 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
         )
         if message.lingering or message.cannot_self_fence:
             optional = [message.retained, message.policy, message.lingering, message.cannot_self_fence]
-        if message.instances or message.share_seq:
+        if message.instances or message.share_seq or message.override_age is not None:
             instances = [
                 [instance, to_hex(opened), to_hex(draining), ready]
                 for instance, opened, draining, ready in message.instances
@@ -363,6 +372,8 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
                 message.cannot_self_fence,
                 [message.share_seq, instances],
             ]
+        if message.override_age is not None:
+            optional += [message.frozen, _floor_micros(message.override_age)]
         return _KEEPALIVE, [
             message.boot,
             confirmed,
@@ -380,7 +391,10 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
             _ceil_micros(message.fence_budget),
         ]
         shares = [[instance, to_hex(owned), to_hex(exclusive)] for instance, owned, exclusive in message.shares]
-        farms = [[message.share_seq, shares]] if message.share_seq or message.is_peer_off else []
+        newer: list[Any] = [True] if message.is_peer_off else []
+        if message.undisputed is not None:
+            newer = [message.is_peer_off, _floor_micros(message.undisputed)]
+        farms = [[message.share_seq, shares]] if message.share_seq or newer else []
         return _GRANT, [
             message.leader,
             message.term,
@@ -391,7 +405,7 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
             message.probe,
             message.continued,
             *farms,
-            *([True] if message.is_peer_off else []),
+            *newer,
         ]
     return _HINT, [message.leader]
 
@@ -503,9 +517,9 @@ class _BodyDecoder(JsonDecoder):
 
     def keepalive(self) -> KeepAlive:
         """Decode a keep-alive. Trailing fields that older versions omit get the values that those versions imply."""
-        boot, confirmed, held, released, health, overrides, retained, policy, lingering, cannot_self_fence, farms = (
-            self.fixed_length_list(self.body, 11, None, "", [], False, _NO_FARMS)
-        )
+        values = self.fixed_length_list(self.body, 13, None, "", [], False, _NO_FARMS, [], None)
+        boot, confirmed, held, released, health, overrides = values[:6]
+        retained, policy, lingering, cannot_self_fence, farms, frozen, override_age = values[6:]
         share_seq, instances = self.fixed_length_list(farms, 2)
         armed, watchdog, lag, agent, version, message, networks, disk_failed, takeover_groups = self.fixed_length_list(
             health, 9, [], False, None
@@ -524,11 +538,13 @@ class _BodyDecoder(JsonDecoder):
             None if retained is None else self.rows(retained, self.number),
             self.text(policy), self.rows(lingering, self.number, self.flag), self.flag(cannot_self_fence),
             self.rows(instances, self.buckets, self.buckets, self.flag), self.number(share_seq),
+            tuple(map(self.text, self.bounded_list(frozen))),
+            None if override_age is None else self.seconds(override_age),
         )  # fmt: skip
 
     def grant(self) -> Grant:
-        leader, term, version, times, groups, withheld, probe, continued, farms, is_peer_off = self.fixed_length_list(
-            self.body, 10, _NO_FARMS, False
+        leader, term, version, times, groups, withheld, probe, continued, farms, is_peer_off, undisputed = (
+            self.fixed_length_list(self.body, 11, _NO_FARMS, False, None)
         )
         share_seq, shares = self.fixed_length_list(farms, 2)
         age, ttl, keepalive, fence_budget = map(self.seconds, self.fixed_length_list(times, 4))
@@ -537,4 +553,5 @@ class _BodyDecoder(JsonDecoder):
             age, ttl, self.rows(groups, self.number, self.number), self.rows(withheld, self.number), self.flag(probe),
             keepalive, fence_budget, self.rows(continued, self.number),
             self.number(share_seq), self.rows(shares, self.buckets, self.buckets), self.flag(is_peer_off),
+            None if undisputed is None else self.seconds(undisputed),
         )  # fmt: skip

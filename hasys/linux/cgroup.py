@@ -1,4 +1,4 @@
-"""Locate, inspect and kill the control groups of one node.
+"""Locate, inspect, freeze and kill the control groups of one node.
 
 ``<mount>/hasys.<instance>/agent`` holds the agent and its helpers, and ``.../groups/<group>/<resource>`` holds the
 processes of a resource. ``<mount>`` is the hierarchy in which systemd tracks processes: that of version 2, or in
@@ -140,6 +140,49 @@ def _kill_individually(path: str) -> None:
                 killed.add(pid)
         if len(killed) == count:
             return
+
+
+def can_freeze(path: str) -> bool:
+    """Return whether the matching cgroups have a freezer, which needs version 2 and Linux 5.2."""
+    return all(os.path.exists(f"{match}/cgroup.freeze") or not os.path.isdir(match) for match in expand_wildcards(path))
+
+
+def freeze(path: str) -> list[str]:
+    """Freeze the matching cgroups, and return those that were not frozen before. May raise ``OSError``.
+
+    There is no need to wait for ``cgroup.events``. A process that is blocked in the kernel, for example on a FUSE
+    request, never counts as frozen there, but it stops before it returns to user space. SIGKILL still ends it.
+    """
+    return [match for match in expand_wildcards(path) if not is_frozen(match) and _set_frozen(match, b"1")]
+
+
+def thaw(path: str) -> None:
+    """Undo :func:`freeze`. May raise ``OSError``."""
+    for match in expand_wildcards(path):
+        _set_frozen(match, b"0")
+
+
+def is_frozen(path: str | Path) -> bool:
+    """Return whether this cgroup itself has been told to freeze."""
+    return procfs.read_value(f"{path}/cgroup.freeze") == "1"
+
+
+def kill_frozen(root: Path) -> None:
+    """Kill the processes of each frozen cgroup below ``root``, and thaw it so that it can be used again."""
+    for directory, _, _ in os.walk(root):
+        if is_frozen(directory):
+            kill(directory)
+            thaw(directory)
+
+
+def _set_frozen(path: str, value: bytes) -> bool:
+    try:
+        with open(f"{path}/cgroup.freeze", "r+b", buffering=0) as file:
+            file.write(value)
+    except OSError as e:
+        _raise_unless_absent(e)
+        return False
+    return True
 
 
 def processes(path: str | Path) -> list[int]:

@@ -31,6 +31,8 @@ LAST_NODE = 30
 """A cluster of three voters can keep its groups on the last node after successive failures."""
 STEP_ASIDE = 30
 """The guards of a pair announce their faults to each other, and yield groups without a leader."""
+FREEZING = 30
+"""Guards can freeze a group whose lease expires. Keep-alives and grants carry the evidence for a thaw."""
 NODE_REPLIES = 29
 """A node can return the reply of a call apart from the output of the command."""
 UNFINISHED_COMMANDS = 29

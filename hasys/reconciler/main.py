@@ -310,6 +310,8 @@ class Agent(Components):
                 group.reannounce_addresses()
 
     async def _reconcile_group(self, name: str) -> float | None:
+        if self.guard.is_frozen(name):
+            return None  # Drivers and monitors would take its programs for dead.
         group = self.groups.get(name)
         if group is None:
             group = self.groups[name] = GroupReconciler(name, self.context)

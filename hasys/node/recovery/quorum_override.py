@@ -123,7 +123,17 @@ async def merge_local_guard_status(status: api.StatusResponse, only: str = "") -
                 status.groups.add(name=name, phase="Blocked")
         for group in status.groups:
             override = next((o for o in guard_status["oaths"] if o["group"] == group.name), None)
-            if group.name in failed:
+            if any(g["group"] == group.name and g.get("frozen") for g in guard_status["groups"]):
+                group.phase = "Blocked"
+                reason = msg(
+                    "local_override.frozen",
+                    "frozen on {node} because its lease expired; it continues when contact returns, unless another "
+                    "node has run it",
+                    node=node.name,
+                )
+                wait = _explain_gateway_wait(node.name, group.name, guard_status)
+                set_prose(group, reason=join_texts("; ", filter(None, (reason, wait, get_prose(group, "reason")))))
+            elif group.name in failed:
                 group.active, group.phase = node.name, "Failed"
                 reason = msg(
                     "local_override.resource_failed",

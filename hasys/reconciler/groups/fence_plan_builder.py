@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from hasys.api.schema.kinds import Ref, Resource, kind_name, spec_of
+from hasys.api.schema.adoption_records import adoption_phase
+from hasys.api.schema.kinds import Ref, Resource, kind_name, resource_kind, spec_of
 from hasys.guard.fence_plan_entries import (
     AddressEntry,
     CgroupEntry,
@@ -16,6 +17,9 @@ from hasys.guard.fence_plan_entries import (
     StopEntry,
 )
 from hasys.guard.protocol import Plan
+from hasys.lease.frozen_groups import FreezeScope
+from hasys.model.adoption import AdoptionPhase
+from hasys.model.farm_names import is_instance
 from hasys.placement.start_order import Step, StepState
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.groups.resource_runner import ResourceRunner
@@ -76,6 +80,26 @@ def to_plan_entry(target: FenceTarget, runner: ResourceRunner) -> PlanEntry:
             return SharedAddressEntry(interface, address, resource, seed, sticky, balanced)
         case RelayTarget(interface, address, multicast):
             return RelayEntry(interface, address, resource, multicast)
+
+
+def freeze_scope(cache: ObjectCache, group: str) -> FreezeScope:
+    """Return when the guard may freeze the group instead of fencing it.
+
+    A group without replicated data may keep its data on another server, where a frozen program would hold on to the
+    locks that the next node needs. It is therefore frozen only after a stall, during which it has held them anyway.
+    The same goes for a group whose clients use the node's own address, where the kernel would accept their connections.
+    """
+    resources = cache.resources(group).values()
+    if (
+        is_instance(group)
+        or adoption_phase(cache.groups.get(group)) not in (None, AdoptionPhase.ADOPTED)
+        or not all(resource_kind(resource).can_freeze(resource) for resource in resources)
+    ):
+        return FreezeScope.NEVER
+    has_replicas = any(resource_kind(resource).has_replicas for resource in resources)
+    kinds = {type(resource) for resource in resources}
+    is_behind_filter = pb.VirtualIP in kinds and pb.DnsName not in kinds
+    return FreezeScope.ALWAYS if has_replicas and is_behind_filter else FreezeScope.STALLS
 
 
 def planned_mounts(plan: Plan | None) -> frozenset[MountTarget]:

@@ -31,6 +31,7 @@ from hasys.reconciler.groups.farm_readiness_reporter import FarmReadiness
 from hasys.reconciler.groups.fence_plan_builder import (
     abandon_stuck_disks,
     can_take_over,
+    freeze_scope,
     is_recreated,
     mounts_in,
     plan_entries,
@@ -497,6 +498,7 @@ class GroupReconciler:
             desired.resources_version,
             entries,
             DEFAULT_UNMOUNT_SECONDS if unmount_timeout is None else unmount_timeout,
+            freeze_scope(self._context.cache, self.name),
         )
         session = self._context.guard.session
         if self._sent_plan != (session, plan):

@@ -76,6 +76,7 @@ class GuardConnection:
         self._released: dict[str, int] = {}
         self._overrides: dict[str, OverrideStarted] = {}
         self._tokens: frozenset[str] = frozenset()
+        self._frozen: set[str] = set()
         self._serving: dict[str, protocol.ReportServing] = {}
 
     @property
@@ -114,6 +115,10 @@ class GuardConnection:
     def is_permitted(self, group: str, epoch: int) -> bool:
         """Return whether the guard permits the group at ``epoch``, according to its last message."""
         return self._permitted.get(group) == epoch
+
+    def is_frozen(self, group: str) -> bool:
+        """Return whether the guard has frozen the group. Its programs and replicated directories do not answer then."""
+        return group in self._frozen
 
     def plan_of(self, group: str) -> Plan | None:
         """Return the guard's fence plan: the group's addresses, processes and mounts that may exist here."""
@@ -293,6 +298,7 @@ class GuardConnection:
         self._released = dict(snapshot.released)
         self._overrides = {override.group: override for override in snapshot.overrides}
         self._tokens = snapshot.tokens
+        self._frozen = set(snapshot.frozen)
         self._set_has_leader(snapshot.lease_valid)
         self._reports_raised += bool(snapshot.override_reports or snapshot.fence_reports)
         log.info(
@@ -303,6 +309,9 @@ class GuardConnection:
         self._wake(None)
 
     def _on_event(self, event: GuardEvent) -> None:
+        if isinstance(event, Permitted | Revoked) and event.group in self._frozen:
+            self._frozen.remove(event.group)
+            self._wake(None)
         match event:
             case Permitted(group, epoch):
                 self._permitted[group] = epoch

@@ -24,6 +24,9 @@ from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
+_GROUP_REASONS = ("SplitBrain", "GroupInterrupted", "GroupRestored")
+"""The reasons of the guard's reports that concern a single group."""
+
 
 class GuardReporter(ChangeSender):
     """Turns the guard's reports into events.
@@ -101,7 +104,7 @@ def note_to_event(note: FenceReport, node: str) -> pb.Event:
     """Convert a report from the guard of ``node``, such as one about a fence or a machine reset, to an event."""
     # A newer guard may have more reasons.
     definition = event_catalog.CATALOG.get(note.reason, event_catalog.get_reason("GuardFenced"))
-    subject = Ref("Group", "", note.groups) if note.reason == "SplitBrain" else Ref("Node", "", node)
+    subject = Ref("Group", "", note.groups) if note.reason in _GROUP_REASONS else Ref("Node", "", node)
     event = pb.Event(
         type=definition.severity.value,
         reason=definition.name,

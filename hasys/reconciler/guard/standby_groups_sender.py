@@ -54,6 +54,7 @@ class StandbyGroupsSender(ChangeSender):
                 name: epoch
                 for name, group in self._cache.groups.items()
                 if (epoch := takeover_epoch(group, self._node))
+                and not self._guard.is_frozen(name)
                 and self.is_in_sync(name)
                 and self._are_volumes_in_sync(group)
                 and not is_in_maintenance(self._cache, name, group.status.assignment.node)

@@ -10,16 +10,19 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 
+from hasys.lease.frozen_groups import FreezeScope
 from hasys.lease.group_hold_rules import HoldBasis
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import (
     Effect,
     Extend,
+    Freeze,
     OverrideRenewalStopped,
     Permit,
     Revoke,
     SetBuckets,
     StaleEpoch,
+    Thaw,
     TokenAcquired,
     TokenDropped,
 )
@@ -46,6 +49,7 @@ class RunDir:
     taken_over: set[str] = field(default_factory=set)
     """The groups whose override comes from a takeover rather than from an operator."""
     up_to_date: bool = False
+    frozen: set[str] = field(default_factory=set)
 
 
 @dataclass
@@ -108,6 +112,7 @@ class Guard:
         }
         restored = HolderState(dict(run_dir.released_epochs), plans, dict(run_dir.overrides))
         self.holder = setup.make_holder(node, boot, restored, kernel.remaining())
+        self.holder.get_freeze_scope = self.freeze_scope
         self.wake_at = -1.0
         self.token_writes: deque[tuple[str, int, bool]] = deque()
         """The queued token writes, as group, token epoch, and whether the token is to exist."""
@@ -117,7 +122,13 @@ class Guard:
         """Whether the application of this node's farm instances is healthy."""
         if kernel.open_buckets:
             self.adopt_open_buckets()
+        if revoked := [e for group in sorted(run_dir.frozen) for e in self.holder.revoke_group(group, "restarted")]:
+            self.execute(lambda: self.apply_effects(revoked))
         self.execute(self.wake)
+
+    def freeze_scope(self, group: str) -> FreezeScope:
+        has_run = group in self.kernel.elements
+        return FreezeScope.ALWAYS if self.world.freezes_groups and has_run else FreezeScope.NEVER
 
     def time(self) -> float:
         return self.clock.to_local(self.world.now)
@@ -194,6 +205,7 @@ class Guard:
             yield from self.run_agent()
             now = self.time()
             message, targets = self.holder.make_keepalive(now)
+            message = self.holder.add_freeze_report(message, now)
             if self.holder.instances:
                 message = replace(
                     message,
@@ -217,6 +229,8 @@ class Guard:
         yield
         self.run_dir.overrides[group] = override
         self.world.log(f"{self.node} starts an override of {group} {override.epoch}")
+        if group in self.holder.frozen:
+            yield from self.apply_effects(self.holder.revoke_group(group, "overridden"))
 
     def receive_grant(self, grant: Grant) -> Iterator[None]:
         yield
@@ -252,6 +266,17 @@ class Guard:
                         held = self.holder.held_groups().get(group)
                         if held is not None:
                             yield from self.run_filter_steps(group, self.filter.extend(group, held.epoch, until))
+                case Freeze(groups):
+                    self.world.log(f"{self.node} freezes {groups}")
+                    self.run_dir.frozen.update(groups)
+                    for group in groups:
+                        self.kernel.delete(group)
+                case Thaw(Permit(group, epoch, _, until)):
+                    last_holder = self.world.last_holders[group]
+                    yield from self.run_filter_steps(group, self.filter.hold(group, epoch, until))
+                    if group in self.run_dir.frozen:
+                        self.run_dir.frozen.remove(group)
+                        self.world.thaw(group, self.node, last_holder)
                 case SetBuckets():
                     yield from self.set_buckets(effect)
                 case OverrideRenewalStopped(group, epoch):
@@ -309,6 +334,7 @@ class Guard:
         plan = self.run_dir.plans.get(group)
         if plan is not None and plan.epoch <= epoch:
             del self.run_dir.plans[group]
+            self.run_dir.frozen.discard(group)
         override = self.run_dir.overrides.get(group)
         if override is not None and override.epoch <= epoch:
             del self.run_dir.overrides[group]
@@ -324,6 +350,8 @@ class Guard:
             if assignment is None or assignment.node != self.node or assignment.epoch <= override.epoch:
                 yield from self.register_plan(group, override.epoch, 1)
         for group, assignment in state.groups.items() if state else ():
+            if group in self.holder.frozen:
+                continue
             if group in self.run_dir.overrides and (
                 assignment.node != self.node or assignment.epoch <= self.run_dir.overrides[group].epoch
             ):

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from hasys.lease.group_hold_rules import RULES_BY_POLICY, ExpiryAction, ProbeEffect, RenewalSource
 from hasys.lease.holder import REVOKED_BY
-from hasys.lease.holder_actions import Effect, Revoke
+from hasys.lease.holder_actions import Effect, Freeze, Revoke
 from hasys.lease.holder_state import HeldGroup
 from tests.sim.grants.world import Violation
 
@@ -41,7 +41,8 @@ def check(
         is_bounded = cause == KEEPALIVE and old.override is not None and not old.override.self_renewing
         if is_bounded or not _EXTENDED_BY[cause] & rules[right].extended_by:
             raise Violation(f"rights: {cause} extended the {right.value} of {group}, policy {policy!r}")
-    for group in before.keys() - after.keys():
+    frozen = {group for effect in effects if isinstance(effect, Freeze) for group in effect.groups}
+    for group in before.keys() - after.keys() - frozen:
         rule = rules[before[group].right]
         if group not in revoked and rule.on_expiry is ExpiryAction.FENCE:
             raise Violation(f"rights: the {before[group].right.value} of {group} ended without a fence")

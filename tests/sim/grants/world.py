@@ -54,6 +54,11 @@ class World:
     network: NetworkConditions = field(default_factory=NetworkConditions)
     cuts: set[tuple[str, str]] = field(default_factory=set)
     """The pairs of source and target machine between which no datagram arrives."""
+    freezes_groups: bool = False
+    """Whether guards freeze a group at the expiry of its right, instead of fencing it."""
+    thaw_count: int = 0
+    last_holders: dict[str, str] = field(default_factory=dict)
+    """The node on which each group was active last."""
 
     def __post_init__(self) -> None:
         self.rng = random.Random(self.seed)
@@ -122,8 +127,15 @@ class World:
                     f"(epoch {other_epoch}) until {end:.6f}"
                 )
         holders[node] = (until, epoch)
+        self.last_holders[group] = node
         if group in self.open_buckets:
             self._check_buckets_disjoint(farm_of(group))
+
+    def thaw(self, group: str, node: str, last_holder: str) -> None:
+        """Record that frozen programs continue. Raise :class:`Violation` if the group ran elsewhere in between."""
+        if last_holder != node:
+            raise Violation(f"S3: {group} was thawed on {node} at {self.now:.6f} after it had run on {last_holder}")
+        self.thaw_count += 1
 
     def deactivate(self, group: str, node: str) -> None:
         self.active.setdefault(group, {}).pop(node, None)

@@ -190,6 +190,8 @@ class FakeMachine:
         self.unkillable: set[str] = set()
         self.agent_running = True
         self.agents_killed = 0
+        self.has_freezer = True
+        self.frozen: set[str] = set()
 
     def kill_agent(self, agent: AgentProcess) -> None:
         self.agents_killed += 1
@@ -207,6 +209,20 @@ class FakeMachine:
     def kill_cgroup(self, path: str) -> None:
         if path not in self.unkillable:
             self.existing.discard(path)
+
+    def can_freeze(self, paths: Iterable[str]) -> bool:
+        return self.has_freezer
+
+    def freeze_cgroup(self, path: str) -> list[str]:
+        changed = [] if path in self.frozen else [path]
+        self.frozen.add(path)
+        return changed
+
+    def thaw_cgroup(self, path: str) -> None:
+        self.frozen.discard(path)
+
+    def has_unfrozen_processes(self, path: str) -> bool:
+        return path in self.existing - self.frozen
 
     def has_live_processes(self, path: str) -> bool:
         return path in self.existing
@@ -450,13 +466,13 @@ class GuardHarness:
         self.guard = Guard(deps, state)
         self._version = 0
 
-    def grant(self, **groups: tuple[int, int]) -> None:
+    def grant(self, undisputed: float | None = None, /, **groups: tuple[int, int]) -> None:
         """Reply to the last keep-alive with a grant of the given groups, each as ``(epoch, version)``."""
         last = self.sockets.sent[-1]
         self._version += 1
         granted = tuple((g, e, v) for g, (e, v) in groups.items())
         grant = Grant("demo", "n2", 1, "n1", last.seq, last.nonce, self._version, 0.0, TIMING.ttl, granted)
-        self.guard.on_datagram(encode(grant, KEY))
+        self.guard.on_datagram(encode(replace(grant, undisputed=undisputed), KEY))
 
     def advance(self, seconds: float, **groups: tuple[int, int]) -> None:
         """Advance the clock while the agent is alive and the leader answers every keep-alive with a grant of

@@ -2,7 +2,7 @@
 
 A program is identified by its environment, which all its descendants inherit. A program that overwrites its
 environment, as nginx does for its title, is identified by its command line. Neither method relies on cgroups, so a
-process that has left its cgroup still counts.
+process that has left its cgroup still counts. A process that the guard has frozen does not.
 
 A file system is identified by the directories that the kernel shows while it is in use, in any mount namespace and even
 after ``umount -l``. These are the directory of ext4 or XFS and that of the journal, which disappears last. The device
@@ -17,11 +17,13 @@ from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 
 import yaml
 
 from hasys.lab.booted import UNIT
+from hasys.linux import cgroup
 
 _IN_USE_PATHS = ("/sys/fs/ext4/{}", "/sys/fs/xfs/{}", "/proc/fs/jbd2/{}-8")
 """Path templates for the kernel name of a device. 8 is the inode number of the internal journal of ext4."""
@@ -132,8 +134,18 @@ class ProcessTracker:
                 if program is None:
                     continue
                 self._programs[pid] = program
-            processes[self._programs[pid]].add((self.init, pid))  # PIDs restart from 1 at the next boot.
+            if not _is_frozen(proc_dir / pid):
+                processes[self._programs[pid]].add((self.init, pid))  # PIDs restart from 1 at the next boot.
         return dict(processes)
+
+
+def _is_frozen(process: Path) -> bool:
+    """Return whether the process is in a frozen cgroup or below one. The kernel gives the path as the lab sees it."""
+    path = Path(cgroup.parse_membership(_read(process / "cgroup").decode(), None))
+    return any(cgroup.is_frozen(f"{_cgroup_root()}{part}") for part in (path, *path.parents))
+
+
+_cgroup_root = cache(cgroup.mount_point)
 
 
 def _read(file: Path) -> bytes:

@@ -41,6 +41,9 @@ class RecordingGuard:
         self.updates: list[Mapping[str, StandbyGroup]] = []
         self.failures_left = 0
 
+    def is_frozen(self, group: str) -> bool:
+        return False
+
     async def set_standby(self, groups: Mapping[str, StandbyGroup]) -> None:
         if self.failures_left:
             self.failures_left -= 1

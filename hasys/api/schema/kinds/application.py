@@ -38,6 +38,7 @@ KIND = ResourceKind[pb.Application](
     editable=("run.stopTimeout", "start.timeout", "stop.timeout", "status.timeout", "checkInterval", "restart"),
     start_duration=_start_duration,
     feature_level=_required_cluster_level,
+    can_freeze=lambda resource: True,
     columns=(Column("COMMAND", _format_command),),
     status_columns=(RESTARTS_COLUMN,),
 )

@@ -143,6 +143,8 @@ class ResourceKind(Kind, Generic[ResourceT]):
     """Return the seconds that a start may take according to the spec."""
     outlives_lease: bool = True
     """Whether the resource can still act after the node's lease has expired."""
+    can_freeze: Callable[[ResourceT], bool] = lambda resource: False
+    """Return whether the resource is harmless to the next node with frozen cgroups and blocked addresses."""
     unmount_timeout: Callable[[ResourceT], float | None] | None = None
     """For a block device, return the seconds that a lost node gets to unmount it after its lease has expired.
 

@@ -42,5 +42,6 @@ KIND = ResourceKind[pb.CommandStep](
     start_duration=_start_duration,
     check_spec=_check_spec,
     feature_level=_required_cluster_level,
+    can_freeze=lambda command: not command.spec.HasField("standby"),  # Its programs run outside the fence.
     columns=(Column("COMMAND", lambda step: format_argv(step.spec.run.command)),),
 )

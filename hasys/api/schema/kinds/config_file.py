@@ -58,5 +58,6 @@ KIND = ResourceKind[pb.ConfigFile](
     farm_obstacle=msg("validation.farm_config_file", "the file could differ between nodes"),
     claims=lambda file: {"path": file.spec.path},
     editable=("reload.timeout",),
+    can_freeze=lambda resource: True,
     columns=(Column("PATH", lambda file: file.spec.path),),
 )

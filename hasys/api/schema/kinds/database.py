@@ -16,6 +16,7 @@ KIND = ResourceKind[pb.Database](
     farm_obstacle=msg("validation.farm_database", "every node would start it with its own data"),
     editable=("startTimeout", "stopTimeout", "statusTimeout", "checkInterval", "restart"),
     start_duration=lambda database: duration_field_seconds(database.spec, "start_timeout"),
+    can_freeze=lambda resource: True,
     columns=(
         Column("START", lambda database: format_argv(database.spec.start)),
         Column("USER", lambda database: database.spec.user),

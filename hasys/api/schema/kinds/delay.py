@@ -14,5 +14,6 @@ KIND = ResourceKind[pb.Delay](
     message=pb.Delay,
     editable=("duration",),
     start_duration=lambda delay: seconds(delay.spec.duration),
+    can_freeze=lambda resource: True,
     columns=(Column("DURATION", lambda delay: format_duration(delay.spec.duration)),),
 )

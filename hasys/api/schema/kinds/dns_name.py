@@ -55,6 +55,7 @@ KIND = ResourceKind[pb.DnsName](
     awaits_release=False,
     editable=("ttl", "addresses"),
     outlives_lease=False,  # An earlier writer never overwrites the name.
+    can_freeze=lambda resource: True,
     columns=(
         Column("DNS NAME", lambda dns_name: dns_name.spec.name),
         Column("SERVERS", lambda dns_name: ",".join(dns_name.spec.servers)),

@@ -209,6 +209,7 @@ KIND = ResourceKind[pb.LoadBalancer](
         "servers.check.timeout", "servers.check.failures", "servers.check.port",
     ),
     outlives_lease=False,  # The rules have no effect without the addresses.
+    can_freeze=lambda resource: True,
     columns=(
         Column("ADDRESS", _format_endpoint),
         Column("SCHEDULER", lambda balancer: pb.LoadBalancerSpec.Scheduler.Name(balancer.spec.scheduler)),

@@ -84,6 +84,7 @@ KIND = ResourceKind[pb.NetbiosName](
     farm_obstacle=msg("validation.farm_netbios_name", "every node would answer for the name"),
     claims=_exclusive_claims,
     outlives_lease=False,  # The address filter drops everything that it sends.
+    can_freeze=lambda resource: True,
     columns=(
         Column("NETBIOS NAME", lambda name: name.spec.name.upper()),
         Column("SERVERS", lambda name: ",".join(name.spec.wins_servers)),

@@ -83,6 +83,7 @@ KIND = ResourceKind[pb.Pooler](
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_pooler", "a pooler runs on one node at a time"),
     editable=("pauseTimeout",),
+    can_freeze=lambda resource: True,
     columns=(
         Column("DATABASE", lambda pooler: f"{pooler.spec.database_group}/{pooler.spec.database}"),
         Column("PORT", lambda pooler: str(port_of(pooler.spec))),

@@ -106,6 +106,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),
     claims=lambda database: {"cluster": database.spec.cluster},
     has_replicas=True,
+    can_freeze=lambda resource: True,
     editable=("alone", "restart"),
     columns=(Column("CLUSTER", lambda database: database.spec.cluster),),
     status_columns=(Column("COPIES", _format_replicas),),

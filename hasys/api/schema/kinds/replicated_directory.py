@@ -69,6 +69,7 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     mount_point=lambda directory: directory.spec.path,
     has_replicas=True,
     editable=("compareEvery", "joinLimit"),
+    can_freeze=lambda resource: True,
     columns=(
         Column("PATH", lambda directory: directory.spec.path),
         Column("MODE", lambda directory: pb.ReplicatedDirectorySpec.WriteMode.Name(directory.spec.write_mode)),

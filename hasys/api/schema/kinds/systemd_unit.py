@@ -15,6 +15,7 @@ KIND = ResourceKind[pb.SystemdUnit](
     claims=lambda unit: {"unit": unit.spec.unit},
     editable=("startTimeout", "stopTimeout", "checkInterval", "restart"),
     start_duration=lambda unit: duration_field_seconds(unit.spec, "start_timeout"),
+    can_freeze=lambda resource: True,
     columns=(Column("UNIT", lambda unit: unit.spec.unit),),
     status_columns=(RESTARTS_COLUMN,),
 )

@@ -196,5 +196,6 @@ KIND = ResourceKind[pb.VirtualIP](
     claims=lambda vip: {"address": strip_prefix_length(vip.spec.address)},
     editable=("address", "interface", "announceInterval", "connectionHold", "disableTickleAcks", "wayIn"),
     outlives_lease=False,  # The kernel blocks the address in time.
+    can_freeze=lambda vip: not vip.spec.bgp,  # The route must be withdrawn.
     columns=(Column("ADDRESS", lambda vip: vip.spec.address), Column("INTERFACE", _format_interface)),
 )

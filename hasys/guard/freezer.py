@@ -1,0 +1,103 @@
+"""Freeze and thaw the processes of groups whose lease has expired (docs/development/decisions/0075).
+
+A freeze begins like a fence, by killing the agent. Nothing is then about to start, and no monitor or timeout takes the
+frozen programs for dead. The next agent leaves the group alone until it is thawed, and then adopts it.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import replace
+
+from hasys.guard import undelivered_reports
+from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry, FuseEntry
+from hasys.guard.injected_dependencies import GuardDependencies
+from hasys.guard.state import GuardState
+from hasys.guard.state_file import PersistentState
+from hasys.guard.undelivered_reports import FenceReport
+from hasys.lease.frozen_groups import FreezeScope
+from hasys.lease.holder_actions import Effect
+from hasys.model import cluster_level
+from hasys.model.coded_messages import msg
+
+
+class Freezer:
+    """Freezes groups in the guard's thread. ``block`` blocks the addresses of groups in the kernel.
+
+    Each method returns the revocations of the groups for which it failed.
+    """
+
+    def __init__(self, deps: GuardDependencies, state: GuardState, block: Callable[[Iterable[str]], None]) -> None:
+        self._deps, self._state, self._block = deps, state, block
+        self._cgroups: dict[str, list[str]] = {}
+        """The cgroups that this guard froze. A container that its user had paused is not among them."""
+
+    def scope_of(self, group: str) -> FreezeScope:
+        """Return when the group may be frozen. A mounted disk, for example, is written even by a frozen group."""
+        persistent = self._state.persistent
+        stored = persistent.plans.get(group)
+        if stored is None or not (stored.permitted and stored.cgroups) or persistent.level < cluster_level.FREEZING:
+            return FreezeScope.NEVER
+        is_covered = all(isinstance(entry, AddressEntry | CgroupEntry | FuseEntry) for entry in stored.entries)
+        return stored.plan.freeze if is_covered and self._deps.machine.can_freeze(stored.cgroups) else FreezeScope.NEVER
+
+    def freeze(self, groups: Collection[str], reason: str) -> list[Effect]:
+        """Block the addresses of the groups, and suspend their processes."""
+        persistent, machine = self._state.persistent, self._deps.machine
+        cause = msg("guard_freeze.frozen", "{reason}; its programs are frozen", reason=reason)
+        try:
+            if persistent.agent is not None:
+                machine.kill_agent(persistent.agent)
+            persistent = replace(persistent, frozen=persistent.frozen.union(groups))
+            if not self._state.save(_with_reports(persistent, "GroupInterrupted", groups, cause)):
+                return self.revoke(groups, self._state.problems["plan"])
+            for group in groups:
+                paths = persistent.plans[group].cgroups
+                self._cgroups[group] = [frozen for path in paths for frozen in machine.freeze_cgroup(path)]
+        except OSError as e:
+            return self.revoke(groups, _describe_error(e))
+        self._block(groups)
+        self._deps.log(f"freezing {', '.join(groups)}: {reason}")
+        return []
+
+    def thaw(self, group: str) -> list[Effect]:
+        """Let the processes of a group continue."""
+        try:
+            for path in self._cgroups.pop(group):
+                self._deps.machine.thaw_cgroup(path)
+        except OSError as e:
+            return self.revoke([group], _describe_error(e))
+        persistent = replace(self._state.persistent, frozen=self._state.persistent.frozen - {group})
+        if not self._state.save(_with_reports(persistent, "GroupRestored", [group], "")):
+            return self.revoke([group], self._state.problems["plan"])
+        self._deps.log(f"thawing {group}: no other node has run it")
+        self._deps.push({"event": "note"})
+        return []
+
+    def check(self) -> list[Effect]:
+        """Verify that no other program has thawed a frozen group, or has started one of its units again."""
+        frozen, plans = list(self._deps.holder.frozen), self._state.persistent.plans
+        try:
+            running = [g for g in frozen if any(map(self._deps.machine.has_unfrozen_processes, plans[g].cgroups))]
+        except OSError as e:
+            return self.revoke(frozen, _describe_error(e))
+        if not running:
+            return []
+        return self.revoke(running, msg("guard_freeze.thawed_externally", "another program resumed its processes"))
+
+    def revoke(self, groups: Iterable[str], reason: str) -> list[Effect]:
+        """Give the groups up."""
+        return [effect for group in sorted(groups) for effect in self._deps.holder.revoke_group(group, reason)]
+
+
+def _with_reports(persistent: PersistentState, reason: str, groups: Iterable[str], cause: str) -> PersistentState:
+    reports = persistent.reports
+    for group in groups:
+        report = FenceReport(0, time.time(), reason, group, persistent.plans[group].plan.epoch, cause)
+        reports = undelivered_reports.append(reports, report)
+    return persistent.with_reports(reports)
+
+
+def _describe_error(error: OSError) -> str:
+    return msg("guard_freeze.failed", "the cgroup freezer failed: {output}", output=error)

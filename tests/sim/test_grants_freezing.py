@@ -1,0 +1,207 @@
+"""Test the freezing of groups whose right expires (docs/development/decisions/0075).
+
+Every step checks that one node at most serves a group, and every thaw that no other node has served it in between.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import permutations
+
+import pytest
+
+from hasys.lease.frozen_groups import FrozenGroup
+from hasys.lease.grantor import Grantor
+from hasys.lease.holder import LeaseHolder
+from tests.sim.grants.arbiter import AggressiveArbiterSimulation, ArbiterSimulation
+from tests.sim.grants.gateway import GatewaySimulation
+from tests.sim.grants.gateway_scenario import GatewayScenario
+from tests.sim.grants.scripts import Script
+from tests.sim.grants.simulation import LeaseSimulation
+from tests.sim.grants.two_node_scenarios import ArbiterScenario, TwoNodeScenario
+from tests.sim.grants.world import Violation
+from tests.sim.seeds import seed_range
+
+
+def run_for(simulation, seconds):
+    simulation.world.run(simulation.world.now + seconds)
+
+
+def outcome(simulation):
+    """Return the node that serves, and the number of thaws."""
+    return simulation.world.active_node("web"), simulation.world.thaw_count
+
+
+def stun(simulation, node, seconds):
+    simulation.stores[node].freeze(seconds)
+    simulation.machines[node].guard.freeze(seconds)
+    run_for(simulation, seconds)
+
+
+@pytest.fixture
+def witness():
+    cluster = Script(0)
+    cluster.world.freezes_groups = True
+    run_for(cluster, 3.0)
+    return cluster
+
+
+@pytest.fixture
+def gateway():
+    pair = GatewayScenario()
+    pair.world.freezes_groups = True
+    return pair
+
+
+@pytest.fixture
+def arbiter():
+    pair = ArbiterScenario(0)
+    pair.world.freezes_groups = True
+    pair.start()
+    return pair
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("kind", "seeds"),
+    [(LeaseSimulation, 28), (GatewaySimulation, 4), (ArbiterSimulation, 8), (AggressiveArbiterSimulation, 4)],
+)
+def test_random_faults_never_thaw_a_group_that_ran_elsewhere(kind, seeds):
+    for seed in seed_range(seeds):
+        simulation = kind(seed)
+        simulation.world.freezes_groups = True
+        simulation.run()
+
+
+# ---------------------------------------------------------------------- With a witness
+def lose_majority(cluster):
+    """Reboot the switch. The model's controller has no patience with a silent node, so it must not act."""
+    cluster.next_command = lambda store, group: None
+    cluster.world.cuts |= set(permutations(cluster.voters, 2))
+    run_for(cluster, 4.0)
+    assert outcome(cluster) == (None, 0)
+
+
+@pytest.mark.parametrize("has_standby", [True, False])
+def test_group_is_thawed_when_the_majority_returns(witness, has_standby):
+    lose_majority(witness)
+    witness.reconnect(*permutations(witness.voters if has_standby else ("n2", "w"), 2))
+    run_for(witness, 1.5 if has_standby else 4.0)
+    assert outcome(witness) == ("n2", 1)
+
+
+def test_group_that_failed_over_is_fenced_when_its_node_returns(witness):
+    witness.cut_off(("n2", "n1"), ("n2", "w"))
+    run_for(witness, 1.6)
+    assert outcome(witness) == ("n1", 0)
+    witness.heal()
+    run_for(witness, 1.0)
+    assert witness.machines["n2"].run_dir.released_epochs == {"web": 1}
+
+
+def override_that_ends_with_a_reboot(cluster):
+    lose_majority(cluster)
+    guard = cluster.machines["n1"].guard
+    guard.execute(partial(guard.start_override, "web", 2))
+    run_for(cluster, 2.0)
+    assert outcome(cluster) == ("n1", 0)
+    guard.stop()
+    cluster.machines["n1"].kernel.power_off()
+    cluster.heal()
+    run_for(cluster, 1.5)
+    cluster.start_guard("n1", wiped=True)
+    run_for(cluster, 2.0)
+
+
+def test_override_on_another_node_prevents_the_thaw(witness):
+    override_that_ends_with_a_reboot(witness)
+    assert witness.machines["n2"].run_dir.released_epochs == {"web": 1}
+
+
+def test_leader_must_wait_for_the_other_guards(witness, monkeypatch):
+    monkeypatch.setattr(f"{Grantor.__module__}.OBJECTION_TTLS", 0)
+    with pytest.raises(Violation, match="was thawed"):
+        override_that_ends_with_a_reboot(witness)
+
+
+# ---------------------------------------------------------------------- safe
+@pytest.mark.parametrize(("seconds", "serving"), [(2.0, "n1"), (4.0, None)])
+def test_lone_owner_listens_for_its_peer_only_after_a_long_stun(seconds, serving):
+    pair = TwoNodeScenario(0)
+    pair.start()
+    pair.set_power("n2", on=False)
+    run_for(pair, 3.0)
+    stun(pair, "n1", seconds)
+    assert pair.active_after(0.2) == serving
+
+
+# ---------------------------------------------------------------------- gateway
+def test_gateway_pair_continues_after_a_switch_reboot(gateway):
+    for node in gateway.nodes:
+        gateway.set_cable(node)
+    run_for(gateway, 8.0)
+    gateway.repair_everything()
+    gateway.wait_until_armed()
+    gateway.assert_writes_are_acknowledged()
+    assert outcome(gateway) == ("n1", 1)
+
+
+def test_gateway_pair_continues_after_a_stun(gateway):
+    stun(gateway, "n1", 2.0)
+    assert gateway.wait_until_active("n1") < 1.5
+    gateway.wait_until_armed()
+    assert outcome(gateway) == ("n1", 1)
+
+
+def test_gateway_survivor_continues_after_a_stun(gateway):
+    gateway.set_power("n1", on=False)
+    gateway.wait_until_active("n2")
+    stun(gateway, "n2", 2.0)
+    run_for(gateway, 2.5)
+    assert outcome(gateway) == ("n2", 1)
+
+
+def takeover_that_ends_with_a_reboot(pair):
+    """The leader never learns of the takeover, and grants n1 its old epoch again."""
+    pair.counters.clear()
+    pair.set_cable("n1")
+    assert pair.wait_until_active("n2") < 5.5
+    run_for(pair, 1.0)
+    pair.power_cycle("n2")
+    pair.repair_everything()
+    run_for(pair, 4.0)
+
+
+def test_forgotten_takeover_prevents_the_thaw(gateway):
+    takeover_that_ends_with_a_reboot(gateway)
+    assert gateway.machines["n1"].run_dir.released_epochs["web"] >= 1
+    assert gateway.world.active_node("web")
+
+
+def test_grant_of_the_same_epoch_is_no_proof(gateway, monkeypatch):
+    monkeypatch.setattr(FrozenGroup, "is_covered_by", lambda *_: True)
+    with pytest.raises(Violation, match="was thawed"):
+        takeover_that_ends_with_a_reboot(gateway)
+
+
+# ---------------------------------------------------------------------- arbiter
+def takeover_whose_claim_is_withdrawn(pair):
+    pair.cut_link()
+    pair.without_disk = {"n1"}
+    assert pair.active_after(5.0) == "n2"
+    pair.set_power("n2", on=False)
+    run_for(pair, 0.1)
+    pair.blocks["n2"].claims.clear()
+    pair.without_disk.clear()
+    run_for(pair, 4.0)
+
+
+def test_ballot_of_the_peer_prevents_the_thaw(arbiter):
+    takeover_whose_claim_is_withdrawn(arbiter)
+    assert arbiter.machines["n1"].run_dir.released_epochs == {"web": 1}
+
+
+def test_valid_lock_is_no_proof(arbiter, monkeypatch):
+    monkeypatch.setattr(LeaseHolder, "_lock_mark", lambda *_: True)
+    with pytest.raises(Violation, match="was thawed"):
+        takeover_whose_claim_is_withdrawn(arbiter)

@@ -1,0 +1,184 @@
+"""Test how the guard freezes a group whose lease expires, and when it thaws or fences that group."""
+
+from __future__ import annotations
+
+import errno
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from hasys.guard.address_filter import LeaseExpired
+from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry, MountEntry
+from hasys.guard.protocol import Plan
+from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
+from hasys.guard.undelivered_reports import FenceReport
+from hasys.lease.frozen_groups import MAX_FROZEN_SECONDS, FreezeScope
+from hasys.lease.holder_actions import Extend
+from hasys.model import cluster_level
+from hasys.model.errors import Refused
+from tests.support.guard.fakes import TIMING, GuardHarness
+
+IP = AddressEntry("eth0", "10.77.0.100", "ip")
+APP = CgroupEntry("/cg/groups/web/app", "app")
+PLAN = Plan("web", 1, 7, (IP, APP), freeze=FreezeScope.ALWAYS)
+LONG = 1000.0
+"""An undisputed time that covers every freeze."""
+
+
+def serving(plan: Plan = PLAN, level: int = cluster_level.FREEZING) -> GuardHarness:
+    harness = GuardHarness(PersistentState(agent=AgentProcess(7, 99, "/cg/agent"), level=level), mode="required")
+    harness.guard.start()
+    harness.grant(web=(1, 7))
+    assert harness.guard.plan(plan) == "permitted"
+    harness.machine.existing |= {IP.address, APP.path}
+    return harness
+
+
+def pass_time(harness: GuardHarness, seconds: int = 2) -> None:
+    """Let time pass with an agent and without a leader."""
+    for _ in range(seconds):
+        harness.guard.agent_seen_at = harness.loop.time
+        harness.loop.advance(1.0)
+
+
+def state_of(harness: GuardHarness) -> str:
+    machine = harness.machine
+    observed = APP.path in machine.existing, APP.path in machine.frozen, "web" in harness.address_filter.held
+    return {(True, False, True): "running", (True, True, False): "frozen", (False, False, False): "fenced"}[observed]
+
+
+@pytest.fixture
+def frozen() -> GuardHarness:
+    harness = serving()
+    pass_time(harness)
+    assert state_of(harness) == "frozen"
+    return harness
+
+
+def test_frozen_group_delays_no_other_node_and_keeps_its_epoch(frozen: GuardHarness) -> None:
+    report = frozen.sockets.sent[-1]
+    assert (report.frozen, report.held, report.lingering, report.released) == (("web",), (), (), ())
+    assert frozen.machine.agents_killed == 1
+    assert frozen.guard.permit_state("web", 1) == "pending"
+
+
+@pytest.mark.parametrize(
+    ("undisputed", "groups", "expected"),
+    [
+        (LONG, {"web": (1, 7)}, "running"),
+        (LONG, {"web": (1, 8)}, "running"),
+        (None, {"web": (1, 7)}, "frozen"),
+        (0.5, {"web": (1, 7)}, "fenced"),
+        (LONG, {"web": (3, 7)}, "fenced"),
+        (LONG, {}, "fenced"),
+    ],
+)
+def test_only_an_undisputed_grant_of_the_same_epoch_thaws(frozen: GuardHarness, undisputed, groups, expected) -> None:
+    frozen.machine.agent_running = True
+    frozen.grant(undisputed, **groups)
+    assert state_of(frozen) == expected
+    assert frozen.machine.agents_killed == 1
+
+
+def test_thaw_is_reported_to_the_agent_and_the_store(frozen: GuardHarness) -> None:
+    frozen.grant(LONG, web=(1, 7))
+    assert frozen.events("permitted") == [{"event": "permitted", "group": "web", "epoch": 1}]
+    assert [report["reason"] for report in frozen.reports(FenceReport)] == ["GroupInterrupted", "GroupRestored"]
+
+
+def test_watchdog_is_petted_until_the_limit_fences_the_group(frozen: GuardHarness) -> None:
+    pass_time(frozen, 15)
+    assert frozen.loop.time - frozen.watchdog_device.pets[-1] < 1
+    frozen.loop.time += MAX_FROZEN_SECONDS - 20
+    pass_time(frozen, 1)
+    assert state_of(frozen) == "frozen"
+    pass_time(frozen, 4)
+    assert state_of(frozen) == "fenced"
+
+
+@pytest.mark.parametrize("obstacle", ["older agent", "older member", "shared disk", "cgroup v1", "full disk", "error"])
+def test_group_that_cannot_be_frozen_is_fenced(obstacle: str) -> None:
+    def fail(path: str) -> list[str]:
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    plans = {
+        "older agent": replace(PLAN, freeze=FreezeScope.NEVER),
+        "shared disk": replace(PLAN, entries=(IP, APP, MountEntry("/dev/shared", "/srv", "disk"))),
+    }
+    harness = serving(plans.get(obstacle, PLAN), cluster_level.FREEZING - (obstacle == "older member"))
+    harness.machine.has_freezer, harness.state_file.full = obstacle != "cgroup v1", obstacle == "full disk"
+    if obstacle == "error":
+        harness.machine.freeze_cgroup = fail
+    harness.loop.advance(TIMING.ttl)
+    assert state_of(harness) == "fenced"
+    assert (harness.sockets.sent[-1].override_age is None) == (obstacle == "older member")
+
+
+@pytest.mark.parametrize(("stall", "expected"), [(0, "fenced"), (2, "frozen"), (30, "frozen")])
+def test_group_without_replicated_data_is_frozen_only_briefly_after_a_stall(stall: int, expected: str) -> None:
+    harness = serving(replace(PLAN, freeze=FreezeScope.STALLS))
+    harness.loop.time += stall
+    harness.loop.advance(2)
+    assert state_of(harness) == expected
+    pass_time(harness, 10)
+    assert state_of(harness) == "fenced"
+
+
+def test_stall_during_a_renewal_freezes() -> None:
+    harness = serving()
+    renewal = Extend({"web": harness.loop.time + TIMING.ttl})
+    harness.loop.time += 2
+    harness.address_filter.next_error = LeaseExpired("expired")
+    harness.guard.apply([renewal])
+    assert state_of(harness) == "frozen"
+
+
+def test_stall_during_a_thaw_fences(frozen: GuardHarness) -> None:
+    frozen.address_filter.next_error = LeaseExpired("expired")
+    frozen.grant(LONG, web=(1, 7))
+    assert state_of(frozen) == "fenced"
+
+
+def test_group_that_another_program_thaws_is_fenced(frozen: GuardHarness) -> None:
+    frozen.machine.frozen.clear()
+    frozen.loop.advance(TIMING.keepalive)
+    assert state_of(frozen) == "fenced"
+
+
+def test_paused_container_stays_paused_after_the_thaw() -> None:
+    harness = serving()
+    harness.machine.frozen.add(APP.path)
+    pass_time(harness)
+    harness.grant(LONG, web=(1, 7))
+    assert harness.guard.permit_state("web", 1) == "permitted"
+    assert harness.machine.frozen == {APP.path}
+
+
+def test_restarted_guard_fences_even_if_the_kernel_has_time_left(frozen: GuardHarness, tmp_path: Path) -> None:
+    StateFile(tmp_path).save(frozen.state_file.saved)
+    successor = GuardHarness(StateFile(tmp_path).load(), {"web": 1.0})
+    successor.machine.existing, successor.machine.frozen = frozen.machine.existing, frozen.machine.frozen
+    successor.guard.start()
+    assert state_of(successor) == "fenced"
+    assert not successor.state_file.saved.frozen
+
+
+def test_group_is_fenced_if_no_agent_returns(frozen: GuardHarness) -> None:
+    frozen.loop.advance(TIMING.agent_grace + 1)
+    assert state_of(frozen) == "fenced"
+
+
+def test_quorum_override_starts_the_group_anew(frozen: GuardHarness) -> None:
+    assert frozen.guard.start_override("web", 2, "operator") == 2
+    assert state_of(frozen) == "fenced"
+    frozen.guard.plan(replace(PLAN, epoch=2))
+    pass_time(frozen)
+    assert frozen.guard.permit_state("web", 2) == "permitted"
+
+
+def test_last_requests_of_the_killed_agent_are_refused(frozen: GuardHarness) -> None:
+    with pytest.raises(Refused):
+        frozen.guard.plan(replace(PLAN, entries=(IP,)))
+    with pytest.raises(Refused):
+        frozen.guard.release("web", 1)
