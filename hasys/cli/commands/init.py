@@ -40,6 +40,7 @@ from hasys.node.creation.cluster_directory import check_directories_absent, writ
 from hasys.node.creation.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
 from hasys.node.creation.init_validation import ClusterPlan, assign_sites, check_dns_label, parse_member, plan_cluster
 from hasys.node.creation.router_check import find_default_router
+from hasys.node.creation.virtual_machine import recommend_detection
 from hasys.node.doctor.host_checks import require_supported_machine
 from hasys.node.membership.join_server_launcher import load_local_member
 from hasys.util import systemd
@@ -262,6 +263,8 @@ def init(
             click.confirm(translate(question), default=True, abort=True)
         else:
             warn(msg("cli_init.undo_hint", "if an address is wrong, run 'hasys init --undo' and start again"))
+    if local_member and (advice := recommend_detection(plan)):
+        warn(advice)
     if local_member and start is None and _is_interactive():
         question = (
             msg("cli_init.ask_install", "Install its service and start it now")

@@ -1,0 +1,52 @@
+"""Recognize a virtual machine, and recommend a detection time that its snapshots do not exceed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from hasys.config import SAFE
+from hasys.linux.procfs import read_value
+from hasys.model.coded_messages import msg
+from hasys.model.detection import Detection, detection_seconds
+from hasys.model.timing import PROFILES, format_seconds
+from hasys.node.creation.init_validation import ClusterPlan
+
+SYS = Path("/sys")
+MIN_DETECTION_SECONDS = 5.0
+"""The shortest detection time that needs no advice."""
+RECOMMENDED = Detection(1.0, 10)
+_HYPERVISORS = {
+    "VMware": "VMware", "Virtual Machine": "Hyper-V", "Nutanix": "Nutanix AHV", "OpenStack": "OpenStack",
+    "oVirt": "oVirt", "RHEV": "oVirt", "KubeVirt": "KubeVirt", "KVM": "KVM", "QEMU": "KVM", "Xen": "Xen",
+    "VirtualBox": "VirtualBox", "Parallels": "Parallels", "BHYVE": "bhyve", "Amazon EC2": "Amazon EC2",
+    "Google Compute Engine": "Google Compute Engine",
+}  # fmt: skip
+"""The name of each hypervisor, by a part of the vendor or the product that its firmware reports."""
+
+
+def find_hypervisor() -> str:
+    """Return the name of the hypervisor that runs this machine, or "" if none is recognized."""
+    vendor, product = (read_value(SYS / "class/dmi/id" / name) for name in ("sys_vendor", "product_name"))
+    if ".metal" in product:  # An EC2 instance without a hypervisor.
+        return ""
+    return next((name for part, name in _HYPERVISORS.items() if part in vendor or part in product), "")
+
+
+def recommend_detection(plan: ClusterPlan) -> str:
+    """Return advice if a snapshot of this machine could cause a failover, unless the user chose the detection time."""
+    seconds = detection_seconds(PROFILES[plan.profile], plan.policy)
+    can_fail_over = plan.policy != SAFE and sum(member.runs_groups for member in plan.members) > 1
+    if plan.detection or not can_fail_over or seconds >= MIN_DETECTION_SECONDS or not (name := find_hypervisor()):
+        return ""
+    return msg(
+        "cli_init.virtual_machine",
+        "note: this is a virtual machine ({name}). A snapshot or a live migration that pauses the Active for more "
+        "than {duration} causes a failover. To tolerate {tolerated}, at the cost of slower failovers, use "
+        "--heartbeat-interval {interval} --heartbeat-misses {misses}; 'hasys docs failure-detection' shows how to "
+        "change an existing cluster",
+        name=name,
+        duration=format_seconds(round(seconds, 1)),
+        tolerated=format_seconds(RECOMMENDED.seconds),
+        interval=format_seconds(RECOMMENDED.interval),
+        misses=RECOMMENDED.misses,
+    )
