@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import json
+import os
 import queue
 import socket
 import threading
@@ -13,10 +15,12 @@ from typing import Any, Generic, TypeAlias, TypeVar
 
 from hasys.guard.event_loop import EventLoop
 from hasys.model.errors import Refused
-from hasys.util.files import ensure_private_directory, replace_file
+from hasys.util.disk_reserve import Borrower
+from hasys.util.files import ensure_private_directory, replacing
 
 RequestT = TypeVar("RequestT")
 ResultT = TypeVar("ResultT")
+DISK_FAILURE_ERRNOS = frozenset((errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.EUCLEAN))
 _STACK_BYTES = 256 * 1024
 """The stack size of the thread. It is small because memory is locked and the thread needs little."""
 
@@ -69,13 +73,32 @@ class WorkerThread(Generic[RequestT, ResultT]):
         self._callbacks.popleft()(self._results.get())
 
 
+class WriteRejected(OSError):
+    """The disk has failed, and the file certainly has its old content."""
+
+
 def save(path: Path, content: Mapping[str, Any]) -> None:
     """Replace the file atomically and durably.
 
     Raise ``OSError``, or ``Refused`` if other users control its directory.
     """
-    ensure_private_directory(path.parent)
-    replace_file(path, json.dumps(content).encode())
+    data, may_be_replaced = json.dumps(content).encode(), False
+
+    def write() -> None:
+        nonlocal may_be_replaced
+        ensure_private_directory(path.parent)
+        with replacing(path) as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+            may_be_replaced = True
+
+    try:
+        Borrower(path).run(write, len(data))
+    except OSError as e:
+        if e.errno in DISK_FAILURE_ERRNOS and not may_be_replaced:
+            raise WriteRejected(e.errno, e.strerror) from e
+        raise
 
 
 FileWriter: TypeAlias = WorkerThread[Mapping[str, Any], OSError | None]

@@ -17,6 +17,7 @@ from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.text_file_decoding import decode
 from hasys.portable import files as portable_files
+from hasys.util.disk_reserve import Borrower
 
 if sys.platform == "win32":
     from hasys.portable.windows import security
@@ -67,9 +68,13 @@ def replace_file(
     durable: bool = True,
     policy_label: bool = False,
 ) -> None:
-    """Create or replace one file atomically. See :func:`replacing`."""
-    with replacing(path, mode, owner=owner, durable=durable, policy_label=policy_label) as file:
-        file.write(content)
+    """Create or replace one file atomically, on a full disk with the reserve that serves it. See :func:`replacing`."""
+
+    def write() -> None:
+        with replacing(path, mode, owner=owner, durable=durable, policy_label=policy_label) as file:
+            file.write(content)
+
+    Borrower(path).run(write, len(content))
 
 
 @contextmanager
@@ -262,7 +267,7 @@ def ensure_private_directory(path: Path) -> None:
             parent.mkdir(mode=0o755, exist_ok=True)
             parent.chmod(0o755)
     with suppress(FileExistsError):
-        path.mkdir(mode=0o700)
+        Borrower(path).run(lambda: path.mkdir(mode=0o700))
         return
     status = path.lstat()
     if stat.S_ISLNK(status.st_mode):

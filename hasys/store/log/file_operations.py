@@ -7,14 +7,18 @@ from __future__ import annotations
 
 import errno
 import os
+from functools import partial
 from pathlib import Path
 
 from hasys.portable import files as portable_files
+from hasys.util.disk_reserve import Borrower
 from hasys.util.files import sync_directory
 
 LOCK_FILE = "lock"
 MIN_FREE_BYTES = 256 * 1024
 """Free space that a member needs before it promises to persist anything."""
+_RESERVED_FOR_OTHERS_BYTES = 4 << 20
+"""The part of the disk reserve that the log leaves to the guard and the agent, whose records keep a service running."""
 
 
 class LogDirectory:
@@ -26,6 +30,7 @@ class LogDirectory:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._fds: dict[str, int] = {}
+        self._reserve = Borrower(path / LOCK_FILE, keep=_RESERVED_FOR_OTHERS_BYTES)
         portable_files.make_private_directory(path)
         portable_files.restrict_directory(path)
 
@@ -39,9 +44,9 @@ class LogDirectory:
     def create(self, name: str, data: bytes) -> None:
         """Create or truncate a file and write ``data``. Nothing is durable before :meth:`sync`."""
         self._close_file(name)
-        fd = portable_files.open_file(self._path / name, os.O_CREAT | os.O_TRUNC | os.O_WRONLY, 0o600)
-        self._fds[name] = fd
-        _write_all(fd, data)
+        flags = os.O_CREAT | os.O_TRUNC | os.O_WRONLY
+        fd = self._fds[name] = self._reserve.run(partial(portable_files.open_file, self._path / name, flags, 0o600))
+        self._write_all(fd, data)
 
     def append(self, name: str, data: bytes) -> None:
         """Append to a file. After a power failure before :meth:`sync`, any part of the data, or garbage, may be
@@ -50,7 +55,7 @@ class LogDirectory:
         fd = self._fds.get(name)
         if fd is None:
             fd = self._fds[name] = portable_files.open_file(self._path / name, os.O_WRONLY | os.O_APPEND)
-        _write_all(fd, data)
+        self._write_all(fd, data)
 
     def overwrite(self, name: str, offset: int, data: bytes) -> None:
         """Overwrite part of an existing file, within one sector.
@@ -71,7 +76,7 @@ class LogDirectory:
     def rename(self, old: str, new: str) -> None:
         """Rename a file atomically. Until :meth:`sync_directory`, either name may exist after a power failure."""
         self._close_file(new)
-        portable_files.replace(self._path / old, self._path / new)
+        self._reserve.run(partial(portable_files.replace, self._path / old, self._path / new))
         if old in self._fds:
             self._fds[new] = self._fds.pop(old)
 
@@ -84,6 +89,7 @@ class LogDirectory:
     def sync_directory(self) -> None:
         """Make all renames and new file names durable."""
         sync_directory(self._path)
+        self._reserve.repay()  # A file that was replaced has freed its space.
 
     def try_lock(self) -> bool:
         """Lock the directory for this process until :meth:`close`. Return False if another process holds the lock."""
@@ -98,6 +104,9 @@ class LogDirectory:
 
     def check_writable(self) -> None:
         """Write a test file, so that a full or broken disk is detected at startup. Raises :class:`OSError`."""
+        self._reserve.run(self._write_test_file, MIN_FREE_BYTES)
+
+    def _write_test_file(self) -> None:
         path = self._path / "probe"
         try:
             with path.open("wb") as file:
@@ -110,6 +119,11 @@ class LogDirectory:
     def close(self) -> None:
         for name in list(self._fds):
             self._close_file(name)
+
+    def _write_all(self, fd: int, data: bytes) -> None:
+        view = memoryview(data)
+        while view:
+            view = view[self._reserve.run(partial(os.write, fd, view), len(view)) :]
 
     def _close_file(self, name: str) -> None:
         fd = self._fds.pop(name, None)
@@ -124,9 +138,3 @@ def replace_atomically(directory: LogDirectory, name: str, data: bytes) -> None:
     directory.sync(temporary)
     directory.rename(temporary, name)
     directory.sync_directory()
-
-
-def _write_all(fd: int, data: bytes) -> None:
-    view = memoryview(data)
-    while view:
-        view = view[os.write(fd, view) :]

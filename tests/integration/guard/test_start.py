@@ -85,6 +85,7 @@ ALLOWED_MODULES = {
     "hasys.portable.host",
     "hasys.util",
     "hasys.util.certificate_validity",
+    "hasys.util.disk_reserve",
     "hasys.util.files",
     "hasys.util.role_lock",
     "hasys.util.stop_markers",
