@@ -14,7 +14,7 @@ from typing import Any
 from hasys.guard.event_loop import EventLoop, Timer
 from hasys.guard.lease_sockets import LeaseSockets
 from hasys.guard.router_link import RouterLink
-from hasys.guard.worker_thread import FileWriter
+from hasys.guard.worker_thread import FileWriter, WriteRejected
 from hasys.lease.gateway_lease import SILENCE_TTLS
 from hasys.lease.gateway_rights import GatewayRights
 from hasys.lease.gateway_wire import NO_ROUTER, Echo, GatewayCodec
@@ -212,6 +212,7 @@ class Gateway:
         rights, lease, now = self.rights, self.rights.lease, self._loop.now()
         return {
             "problem": self.error,
+            "write_error": self._write_error,
             "router": self._deps.router_address,
             "router_mac": "" if lease.router == NO_ROUTER else lease.router.hex(":"),
             "echoes": lease.has_echoes(now),
@@ -304,7 +305,10 @@ class Gateway:
             self._write_error = msg(
                 "gateway.save_failed", "cannot save the sole-owner records: {output}", output=error.strerror
             )
-        self.rights.records.on_written(succeeded=error is None)
+        if isinstance(error, WriteRejected):
+            self.rights.records.on_write_rejected()
+        else:
+            self.rights.records.on_written(succeeded=error is None)
         self._finish_step(self.rights.update(now))
 
 

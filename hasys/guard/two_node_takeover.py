@@ -64,8 +64,15 @@ class TwoNodeTakeover:
         waits = {group: standby.outlives for group, standby in candidates.items() if can_serve}
         if self._gateway is not None:
             self._gateway.standbys = waits
+            self._gateway.interrupted -= self.suppressed
+            if resumed := [group for group in self._gateway.won_groups(now) if can_serve and group not in waits]:
+                cause = msg("guard_takeover.yield_ignored", "the other node did not take the group")
+                reason = msg(
+                    "guard_takeover.by_policy", "policy {policy}: {reason}", policy=holder.policy, reason=cause
+                )
+                return [(group, 0, reason) for group in resumed]
             groups, reason = (
-                self._gateway.won_groups(now),
+                [group for group in self._gateway.won_groups(now) if group in waits],
                 msg("guard_takeover.peer_silent", "the other node's heartbeats stopped while the router worked"),
             )
         elif locks is not None:

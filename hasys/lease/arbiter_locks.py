@@ -75,6 +75,10 @@ class ArbiterLocks:
         is_accepted = table.peer is not None and table.is_peer_active(now) and group in table.peer.accepted
         return is_accepted and table.valid_until(group) > now and not table.is_standalone(group)
 
+    def is_yield_ignored(self, group: str, now: float) -> bool:
+        """Return whether the peer has not claimed the group."""
+        return self.claim_table.valid_until(group) > now
+
     def _wanted_groups(self) -> Set[str]:
         """Return the groups that this node would take if the peer yielded them.
 

@@ -88,7 +88,7 @@ class PairLease:
         self._seq += 1
         heartbeat = Heartbeat(
             self._boot, self._seq, self._nonce(), self._quoted, self.peer.nonce if self.peer else 0, self.ttl,
-            self.router, self.until > now, self.has_echoes(now), groups, is_truncated, self.fault,
+            self.router, self.until > now, self.has_echoes(now), groups, is_truncated, self.fault, self.is_lossy,
         )  # fmt: skip
         self._sent[heartbeat.nonce] = now, heartbeat
         if len(self._sent) > _MAX_SENT:
@@ -155,7 +155,11 @@ class PairLease:
         sent.has_returned = True
         previous = self._echoes[index - 1] if index else None
         if previous is None or not previous.has_returned or sent.sent_at - previous.sent_at > 4 * self.interval:
-            self._record_gap(sent.sent_at)
+            self._echoes_complete_since = max(self._echoes_complete_since, sent.sent_at)
+            if (
+                previous is not None and sent.sent_at - previous.sent_at < 2 * self.interval
+            ):  # Not a stall of this node.
+                self._record_gap(sent.sent_at)
         elif sent.sent_at - self._echoes_complete_since >= SILENCE_TTLS * self.ttl:
             self._gap_count, self.is_lossy = 0, False
         if sum(recent.has_returned for recent in self._echoes) < ECHOES_REQUIRED:
@@ -169,7 +173,6 @@ class PairLease:
         return excluded
 
     def _record_gap(self, ended_at: float) -> None:
-        self._echoes_complete_since = max(self._echoes_complete_since, ended_at)
         if not self._gap_count:
             self._first_gap_at = ended_at
         self._gap_count += 1

@@ -42,6 +42,10 @@ class GatewayRights:
         self._offered: set[str] = set()
         self._last_offer_seqs: dict[str, int] = {}
         """The sequence number of the last heartbeat that offered each group."""
+        self.unreplicated: Set[str] = frozenset()
+        """The groups that are known to have no replicated data."""
+        self.interrupted: set[str] = set()
+        """The groups whose yield was withdrawn. They start again once this node is their sole owner."""
         self.yields = Yields(holder)
         self._last_yield_seqs: dict[str, int] = {}
         """The sequence number of the last heartbeat that yielded each group, until a later one has been answered."""
@@ -256,6 +260,10 @@ class GatewayRights:
                 self._waits_since.pop(group, None)
                 self._fresh_takeovers.discard(group)
         self.records.superseded &= tokens.keys()
+        self.interrupted &= tokens.keys() - held.keys()
+        for group in filter(self._is_record_hopeless, tokens):
+            desired.pop(group, None)
+            self._standalone.discard(group)
         for group in list(desired):
             desired[group] = group in self._standalone
             is_unused = group not in tokens and not holder.is_group_held_or_releasing(group)
@@ -273,7 +281,7 @@ class GatewayRights:
         is_ready = lease.peer is not None and lease.peer.has_echoes and lease.has_echoes(now) and lease.until > now
         return (
             is_ready
-            and not lease.is_lossy  # The loss of the peer would block this node's writes indefinitely.
+            and not self._would_block_writes(group)
             and not lease.is_peer_excluded
             and (group not in self.records.desired or lease.is_peer_heard(now))
             and self._peer_state(group) in (GroupState.WANTED, ACCEPTED)
@@ -282,6 +290,14 @@ class GatewayRights:
             and held is not None  # The programs of a sole owner whose right has expired are not fenced.
             and held.override is None
         )
+
+    def _would_block_writes(self, group: str) -> bool:
+        """Return whether a lossy router would block the group's writes indefinitely if the peer failed.
+
+        Loss on this node alone suggests that its link is about to fail, which is what the peer is armed for.
+        """
+        lease = self.lease
+        return lease.is_lossy and lease.peer is not None and lease.peer.is_lossy and group not in self.unreplicated
 
     def _may_become_sole_owner(self, group: str) -> bool:
         """Return whether the peer has nothing of the group, and can no longer take it over."""
@@ -296,7 +312,7 @@ class GatewayRights:
 
         Return True once the peer cannot take the group over. Clearing the flag always returns True.
         """
-        if standalone and group in self.yields.begun():
+        if standalone and (group in self.yields.begun() or self._is_record_hopeless(group)):
             return False
         if self.holder.lease_status(now)[0]:  # With a leader, the agent has compared the replicas before it gets here.
             self.records.superseded.discard(group)
@@ -333,7 +349,15 @@ class GatewayRights:
     def _expects_yield(self, group: str, now: float) -> bool:
         """Return whether to postpone the group's record, which a failing disk might be unable to delete again."""
         is_wanted = self.lease.is_peer_heard(now) and GroupState.WANTED in self._peer_state(group)
-        return group in self.yields.broken and is_wanted and group not in self.holder.held_groups()
+        return group in self.yields.broken - self.interrupted and is_wanted and group not in self.holder.held_groups()
+
+    def _is_record_hopeless(self, group: str) -> bool:
+        """Return whether the disk has failed before the group got a record, on which no write can then have relied."""
+        return self.yields.fault is NodeFault.DISK and not self.records.may_be_on_disk(group)
+
+    def is_yield_ignored(self, group: str, now: float) -> bool:
+        """Return whether the peer is reachable and has not claimed the group."""
+        return self.lease.is_peer_heard(now) and GroupState.RETAINED not in self._peer_state(group)
 
     def _is_yield_open(self, group: str) -> bool:
         """Return whether the peer may take the group, or may have taken it, because of a yield."""
@@ -354,7 +378,7 @@ class GatewayRights:
         """Return the groups that no node runs and that this node may start. Pass them to ``LeaseHolder.take_over``."""
         return [
             group
-            for group, wait in self.standbys.items()
+            for group, wait in {**dict.fromkeys(sorted(self.interrupted), 0.0), **self.standbys}.items()
             if self._may_start(group, wait, now)
             and not self.holder.is_group_held_or_releasing(group)
             and group not in self.holder.contested

@@ -39,7 +39,7 @@ _GROUP = struct.Struct("!7sB")
 _ECHO = struct.Struct("!Q")
 _HEARTBEAT_KIND, _ECHO_KIND = 1, 2
 _SIGNATURE_BYTES = 16
-_HAS_LEASE, _HAS_ECHOES, _TRUNCATED = 1, 2, 4
+_HAS_LEASE, _HAS_ECHOES, _TRUNCATED, _LOSSY = 1, 2, 4, 64
 _FAULT_SHIFT, _FAULT_MASK = 3, 7
 NO_ROUTER = bytes(6)
 """The MAC address that a node reports while it does not know its router."""
@@ -92,6 +92,7 @@ class Heartbeat:
     is_truncated: bool = False
     """Whether the sender retains groups that are not listed."""
     fault: NodeFault = NodeFault.NONE
+    is_lossy: bool = False
 
     def state_of(self, group: str) -> GroupState:
         """Return the sender's state of a group. It may retain a group that a truncated heartbeat omits."""
@@ -138,9 +139,10 @@ class GatewayCodec:
         flags = (
             _HAS_LEASE * heartbeat.has_lease + _HAS_ECHOES * heartbeat.has_echoes + _TRUNCATED * heartbeat.is_truncated
         )
+        flags |= heartbeat.fault << _FAULT_SHIFT | _LOSSY * heartbeat.is_lossy
         body = _HEARTBEAT.pack(
             heartbeat.boot, heartbeat.seq, heartbeat.nonce, heartbeat.quoted, heartbeat.answered, heartbeat.ttl,
-            heartbeat.router, flags | heartbeat.fault << _FAULT_SHIFT, len(heartbeat.groups),
+            heartbeat.router, flags, len(heartbeat.groups),
         )  # fmt: skip
         return self._sign(_HEARTBEAT_KIND, body + b"".join(_GROUP.pack(*entry) for entry in heartbeat.groups.items()))
 
@@ -186,5 +188,5 @@ def _decode_heartbeat(body: bytes) -> Heartbeat:
     return Heartbeat(
         boot, seq, nonce, quoted, answered, ttl, router, bool(flags & _HAS_LEASE), bool(flags & _HAS_ECHOES),
         {key: GroupState(state) for key, state in entries}, bool(flags & _TRUNCATED),
-        NodeFault(flags >> _FAULT_SHIFT & _FAULT_MASK),
+        NodeFault(flags >> _FAULT_SHIFT & _FAULT_MASK), bool(flags & _LOSSY),
     )  # fmt: skip

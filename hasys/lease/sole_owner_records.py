@@ -38,6 +38,7 @@ class SoleOwnerRecords:
         self._written: RecordFile | None = stored
         """The content of the file, or None while a write is in progress or after one has failed."""
         self._writing: RecordFile | None = None
+        self._possible_before_write: set[str] = set()
 
     @property
     def reported(self) -> Set[str]:
@@ -58,8 +59,16 @@ class SoleOwnerRecords:
             return None
         self._writing, self._written = content, None
         self._certain = {g: flag and self.desired[g] for g, flag in self._certain.items() if g in self.desired}
+        self._possible_before_write = set(self._possible)
         self._possible |= self.desired.keys()
         return self._writing
+
+    def may_be_on_disk(self, group: str) -> bool:
+        return group in self._possible
+
+    def on_write_rejected(self) -> None:
+        """Record the end of a write that certainly has not changed the file."""
+        self._writing, self._possible = None, self._possible_before_write
 
     def on_written(self, *, succeeded: bool) -> None:
         """Record the end of a write. After a failure, the file may have its old or its new content."""

@@ -32,6 +32,10 @@ class Yields:
         self._begun.add(group)
         return self._holder.revoke_group(group, cause)
 
+    def end(self, group: str) -> None:
+        """Stop announcing the yield. The peer may already have acted on it."""
+        self._begun.discard(group)
+
     def begun(self) -> Set[str]:
         """Return the groups that are yielded or being fenced for that. A new hold or the loss of the token ends it."""
         if self._begun:

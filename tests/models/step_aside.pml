@@ -25,6 +25,7 @@ active proctype pair() {
     if
     :: x_holds -> x_aside = true; x_holds = false
     :: !x_holds && x_runs -> x_runs = false                       /* The fence completes. */
+    :: x_aside -> x_aside = false                                 /* X withdraws the yield. */
     :: sent < HEARTBEATS ->
        sent++;
        says_yielded[sent] = x_aside && (!x_runs || BREAK == 1) && (!x_record || BREAK == 3);

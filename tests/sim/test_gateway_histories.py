@@ -362,7 +362,8 @@ def test_leader_that_answers_briefly_cancels_a_pending_takeover(pair):
 # ---------------------------------------------------------------------- A router that loses some echoes
 @pytest.mark.parametrize("period", [3, 20, 39])
 def test_active_with_lossy_echoes_disarms_and_outlives_its_standby(pair, period):
-    pair.pass_some_echoes("n1", passing=period - 1, of=period)
+    for node in pair.nodes:
+        pair.pass_some_echoes(node, passing=period - 1, of=period)
     pair.wait_until(lambda: pair.processes["n1"].rights.is_sole_owner("web"), 21.0)
     pair.set_power("n2", on=False)
     pair.assert_writes_are_acknowledged()
@@ -370,17 +371,24 @@ def test_active_with_lossy_echoes_disarms_and_outlives_its_standby(pair, period)
 
 def test_pair_arms_again_when_the_loss_of_echoes_ends(pair):
     send_echo = pair.network.send_echo
-    pair.pass_some_echoes("n1", passing=19, of=20)
+    for node in pair.nodes:
+        pair.pass_some_echoes(node, passing=19, of=20)
     pair.wait_until_sole_owner("n1")
     pair.network.send_echo = send_echo
     pair.wait_until_armed()
+    pair.run_for(5.0)
     assert pair.processes["n2"].rights.ready_groups(pair.processes["n2"].guard.time()) == ["web"]
 
 
-@pytest.mark.parametrize(("node", "period", "ready"), [("n1", 50, ["web"]), ("n2", 20, [])])
-def test_loss_that_cannot_block_the_active_leaves_the_pair_armed(pair, node, period, ready):
-    pair.pass_some_echoes(node, passing=period - 1, of=period)
-    pair.run_for(27.0)
+@pytest.mark.parametrize(
+    ("nodes", "period", "unreplicated", "ready"),
+    [("n1 n2", 50, "", ["web"]), ("n1", 9, "", ["web"]), ("n2", 9, "", []), ("n1 n2", 9, "web", [])],
+)
+def test_other_loss_of_echoes_leaves_the_pair_armed(pair, nodes, period, unreplicated, ready):
+    pair.processes["n1"].rights.unreplicated = {unreplicated}
+    for node in nodes.split():
+        pair.pass_some_echoes(node, passing=period - 1, of=period)
+    pair.run_for(4.0 + period / 2)
     standby = pair.processes["n2"]
     assert (standby.rights.armed_groups(), standby.rights.ready_groups(standby.guard.time())) == (["web"], ready)
 

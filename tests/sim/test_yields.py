@@ -25,6 +25,8 @@ pytestmark = proves("S1a")
 class Yielding:
     """Lets the nodes in ``broken`` yield as soon as the protocol allows it, even while a leader answers."""
 
+    fault, withdrawal_probability = NodeFault.DISK, 0.0
+
     def __init__(self, *args, **kwargs):
         self.broken, self.arbiter_locks, self.yield_count = set(), {}, 0
         super().__init__(*args, **kwargs)
@@ -45,15 +47,23 @@ class Yielding:
     def step_aside(self, guard):
         policy, is_broken = self.policy_of(guard.node), guard.node in self.broken
         policy.yields.ready = set(self.groups)
-        policy.yields.fault = NodeFault.DISK if is_broken else NodeFault.NONE
+        policy.yields.fault = self.fault if is_broken else NodeFault.NONE
         policy.yields.broken = guard.holder.tokens().keys() - guard.holder.overrides().keys() if is_broken else set()
         for group in sorted(policy.yields.broken & guard.holder.held_groups().keys()):
             if policy.can_yield(group, guard.time()):
                 self.yield_count += 1
                 yield from guard.apply_effects(policy.yields.begin(group, "broken"))
+        for group in sorted(policy.yields.completed()):
+            if self.world.rng.random() < self.withdrawal_probability:  # Safety must not depend on the moment.
+                policy.yields.end(group)
+                policy.interrupted.add(group)
 
     def inject_fault(self):
         rng = self.world.rng
+        self.fault, self.withdrawal_probability = (
+            rng.choice((NodeFault.DISK, NodeFault.SERVICE)),
+            rng.choice((0.0, 0.4)),
+        )
         node = rng.choice(self.nodes)
         self.broken.add(node)
         self.later(rng.uniform(0.5, 4.0) * self.ttl, partial(self.broken.discard, node))
@@ -131,6 +141,15 @@ def test_group_stays_if_the_peer_lacks_writes(pair):
     pair.assert_stays_active("n1", 4.0)
 
 
+def test_group_starts_again_after_its_yield_is_withdrawn(pair):
+    pair.standby_groups, pair.withdrawal_probability = lambda node: {}, 0.3
+    pair.assert_stays_active("n1", 0.1)
+    guard = pair.machines["n1"].guard
+    guard.execute(lambda: guard.apply_effects(pair.policy_of("n1").yields.begin("web", "broken")))
+    assert pair.active_after(0.01) is None
+    assert pair.active_after(5.0) == "n1"
+
+
 class ForgetsItsYield(GatewayRights):
     def _is_yield_open(self, group):
         return False
@@ -140,7 +159,7 @@ def lose_the_answer_to_a_yield(rights):
     pair = GatewayPair(0, GatewayComponents(gateway_rights=rights))
     pair.separate_stores()
     pair.run_for(3.0)
-    pair.broken = {"n1"}
+    pair.broken, pair.fault = {"n1"}, NodeFault.SERVICE
     pair.wait_until(lambda: pair.yield_count)
     pair.network.without_heartbeats.add("n2")
     pair.wait_until_active("n2")
