@@ -96,6 +96,16 @@ def test_repair_keeps_the_differing_version_and_nothing_else(text: str) -> None:
     assert world.backup_text("n2") == f"the rot!{text[8:]}"
 
 
+@pytest.mark.parametrize("text", [SMALL_TEXT, LARGE_TEXT])
+def test_corruption_on_the_primary_is_reported_with_its_path_and_the_intact_version_is_kept(text: str) -> None:
+    world = _cluster(text)
+    _corrupt(world, "n1")
+    _compare_until_found(world)
+    _recover(world)
+    assert any(MISMATCH_REASON in line and "(d/f)" in line for line in world.log)
+    assert world.backup_text("n2") == text
+
+
 def test_repair_keeps_a_file_that_only_the_replica_has() -> None:
     world = _cluster()
     _plant(world, "n2", b"extra", b"mine")

@@ -26,6 +26,7 @@ from hasys.directories.protocol.verification import Verifier
 from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import Add, Drop, Settle
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.message_codes import DIFFERENT, SAME
 
 SLOW_DISK_REASON = msg("directory_replica.slow_disk", "the replica's disk is too slow; resync starts after a backoff")
@@ -439,6 +440,14 @@ class ReplicaSet:
                 en_phrase=MISMATCH_REASON,
                 count=count,
                 en_s="s" if count > 1 else "",
+            )
+            + msg(
+                "directory_replica.mismatched_files",
+                " ({names}); either node may have the damaged version, so check both: that of {primary} stays in use, "
+                "and that of {node} is quarantined",
+                names=", ".join(escape_to_one_line(p[-120:].decode(errors="replace")) for p in sorted(verifier.paths)),
+                primary=self._replica.node,
+                node=peer.node,
             ),
         )
         return self._replica.log.add(tuple(verifier.mismatches), drop)

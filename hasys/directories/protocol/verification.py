@@ -10,7 +10,7 @@ from collections.abc import Set as AbstractSet
 from stat import S_ISDIR, S_ISREG
 
 from hasys.directories.protocol import intent_cache
-from hasys.directories.protocol.changes import ObjectId, Renamed
+from hasys.directories.protocol.changes import ROOT, ObjectId, Renamed
 from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.messages import CompareReply, ListingReply, ListingStep, ToReceiver
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS, EntryChunk, ObjectWork
@@ -19,9 +19,12 @@ from hasys.directories.protocol.storage_interfaces import (
     BLOCK_BYTES,
     EXTENT_BYTES,
     SMALL_FILE_BYTES,
+    ApplyError,
     DirEntry,
     ObjectStore,
 )
+
+MAX_NAMED_PATHS = 5
 
 
 class Verifier(ResyncSender):
@@ -35,6 +38,8 @@ class Verifier(ResyncSender):
     ) -> None:
         self.mismatches: dict[IntentRecord, None] = {}
         """The records of the objects that differ."""
+        self.paths: set[bytes] = set()
+        """The paths of the first few of them."""
         super().__init__(objects, send, located, None, (), max_id)
 
     def _start_pass(
@@ -49,7 +54,16 @@ class Verifier(ResyncSender):
     def _prepare_chunk(self, chunk: EntryChunk) -> None:
         small = {entry.name for entry in chunk.entries if S_ISREG(entry.mode) and entry.size <= SMALL_FILE_BYTES}
         if chunk.missing or chunk.different - small:
-            self.mismatches[intent_cache.build_record(self._objects, chunk.directory.id)] = None
+            self._add_mismatch(intent_cache.build_record(self._objects, chunk.directory.id))
+
+    def _add_mismatch(self, record: IntentRecord) -> None:
+        self.mismatches[record] = None
+        if len(self.paths) < MAX_NAMED_PATHS:
+            try:
+                parents = [self._objects.location(id) for id in record.ancestors if id != ROOT]
+            except ApplyError:  # The directory has moved since it was listed.
+                parents = []
+            self.paths.add(b"/".join([*(parent.name for parent in parents if parent), record.name]))
 
     def _process_entry(self, chunk: EntryChunk, entry: DirEntry, missing: bool, different: bool) -> int:
         directory = chunk.directory
@@ -61,18 +75,14 @@ class Verifier(ResyncSender):
             self._queue_blocks(directory, entry, [(0, ALL_EXTENTS)], is_new=False)
             return 1
         if different:
-            self.mismatches[
-                IntentRecord(entry.id, directory.ancestors, 0, ALL_EXTENTS, entry.links > 1, entry.name)
-            ] = None
+            self._add_mismatch(IntentRecord(entry.id, directory.ancestors, 0, ALL_EXTENTS, entry.links > 1, entry.name))
         self.counters.count_files_found_and_done(entry.size)
         return 0
 
     def on_reply(self, message: ListingReply | CompareReply) -> None:
         """Record a block that differs instead of sending it."""
         if isinstance(message, CompareReply) and not message.same and message.size <= BLOCK_BYTES:
-            self.mismatches[intent_cache.build_record(self._objects, message.id, message.offset // EXTENT_BYTES, 1)] = (
-                None
-            )
+            self._add_mismatch(intent_cache.build_record(self._objects, message.id, message.offset // EXTENT_BYTES, 1))
             message = CompareReply(message.id, message.offset, message.size, same=True)
         super().on_reply(message)
 
