@@ -165,3 +165,23 @@ def test_replica_that_is_being_inspected_reports_that_it_has_continued_alone(sin
     status = to_replica_status(state, state.trouble, False, {}, 0.0)
     assert (status.state, status.directory.life, status.directory.notes.since) == ("Broken", "", since)
     assert status.directory.HasField("notes") == bool(since)
+
+
+@pytest.mark.parametrize(("is_busy", "responds"), [(False, False), (True, False), (False, True)])
+async def test_worker_is_killed_only_if_it_is_idle_and_does_not_respond(monkeypatch, supervisor, is_busy, responds):
+    killed = []
+
+    async def send_settings():
+        supervisor._silent_checks *= not responds
+
+    monkeypatch.setattr(Cgroup, "kill", lambda cgroup: killed.append(cgroup))
+    monkeypatch.setattr(supervisor, "_is_worker_busy", lambda: is_busy)
+    monkeypatch.setattr(supervisor, "_send_settings", send_settings)
+    supervisor._context.base_cgroup, supervisor._epoch, supervisor._write_ordered = Cgroup(Path("unused")), 1, True
+    async with anyio.create_task_group() as supervisor._context.tasks:
+        await supervisor._kill_worker_when_stuck(anyio.move_on_after(300))
+    assert (
+        bool(killed)
+        == has_message(supervisor._end_reason, "agent_directory.worker_hung")
+        == (not is_busy and not responds)
+    )

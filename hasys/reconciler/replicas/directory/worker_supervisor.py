@@ -65,6 +65,8 @@ PROBE_AFTER_SECONDS = 5.0
 """The time without a message after which the worker is probed."""
 PROBE_TIMEOUT_SECONDS = 10.0
 """The time that the worker has to respond to a probe."""
+STUCK_CHECK_SECONDS, STUCK_CHECKS = 2.0, 9
+"""A worker is killed after this many checks in a row have found it silent, although it was not waiting for a disk."""
 MAX_FREEZE_SECONDS = 0.5
 """The longest time that a freeze may block the primary."""
 RESPONSE_TIMEOUT_SECONDS = 5.0
@@ -249,6 +251,8 @@ class WorkerSupervisor:
         self._end_reason = ""
         """The reason why the worker is no longer the primary, or ""."""
         self._liveness = LivenessProbe(self._is_waiting_for_disk)
+        self._silent_checks = 0
+        self._is_handling_message = False
         self._users: set[str] = set()
         self._paths: set[str] = set()
         """The paths at which the worker may have a mount, including directories that have since been deleted."""
@@ -620,8 +624,45 @@ class WorkerSupervisor:
         connection = connect(self._context.local.run_dir, self.group)
         async with connection as self._connection:
             await self._send_settings()
-            async for message in self._connection.messages():
-                await self._on_message(message)
+            watch = anyio.CancelScope()
+            self._context.tasks.start_soon(self._kill_worker_when_stuck, watch)
+            try:
+                async for message in self._connection.messages():
+                    self._silent_checks, self._is_handling_message = 0, True
+                    await self._on_message(message)
+                    self._is_handling_message = False
+            finally:
+                self._is_handling_message = False
+                watch.cancel()
+
+    async def _kill_worker_when_stuck(self, scope: anyio.CancelScope) -> None:
+        """Kill a worker that is stopped or deadlocked, in any role. Unlike with a hung disk, a new worker helps.
+
+        Checks are counted instead of seconds, so that a stall of the whole machine does not count.
+        """
+        self._silent_checks = 0
+        with scope:
+            while self._silent_checks < STUCK_CHECKS:
+                await anyio.sleep(STUCK_CHECK_SECONDS)
+                if self._is_handling_message or self._sent_settings is None or self._is_worker_busy():
+                    self._silent_checks = 0
+                    continue
+                self._silent_checks += 1
+                if self._silent_checks == STUCK_CHECKS // 2:
+                    self._context.tasks.start_soon(self._send_settings)  # The worker responds with its state.
+            reason = msg("agent_directory.worker_hung", "the directory worker stopped responding and was killed")
+            log.warning("%s: %s", self.group, reason)
+            if self._epoch and self._write_ordered:
+                self._end_reason = reason
+            Cgroup(self.cgroup).kill()
+            self._notify_and_report_status()
+
+    def _is_worker_busy(self) -> bool:
+        """Return whether any thread of the worker is running or waits for a disk."""
+        threads = (path for pid in Cgroup(self.cgroup).pids() for path in Path(f"/proc/{pid}/task").glob("*"))
+        with suppress(OSError):  # The worker has just exited.
+            return any(status and status.state in "RD" for status in (procfs.stat(int(t.name)) for t in threads))
+        return True
 
     def _build_settings(self) -> Settings:
         return message_conversion.build_worker_settings(
