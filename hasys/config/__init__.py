@@ -209,6 +209,8 @@ class NodeConfig:
     """With ``changed_mode``, the policy that node.yaml itself names."""
     policy_step: StepNumber = StepNumber()  # immutable
     """The step of a policy change with which the node entered that mode."""
+    absent_voter: str = ""
+    """If that step belongs to the last-node mode, the voter whose absence began it."""
     common_start: BootCommand | None = None
     common_stop: NodeCommand | None = None
     """The command that runs when this node shuts down gracefully, after its groups have left."""

@@ -109,7 +109,12 @@ def load(path: Path | str, saved: SavedMode | None = None) -> NodeConfig:
     parser.members()  # The mode relies on a valid list.
     config = _ConfigParser(path.resolve(), saved.apply_to(raw)).config()
     return replace(
-        config, changed_mode=saved.mode, replaced_policy=str(raw.get("policy", "")), policy_step=saved.number
+        config,
+        policy=saved.mode.policy,
+        changed_mode=saved.mode,
+        replaced_policy=str(raw.get("policy", "")),
+        policy_step=saved.number,
+        absent_voter=saved.absent,
     )
 
 

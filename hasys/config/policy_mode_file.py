@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from hasys.config import Member
-from hasys.config.policy_mode import SETTING_KEYS, STAGES, Mode, StepNumber
+from hasys.config.policy_mode import SETTING_KEYS, STAGES, TOKENS, Mode, StepNumber
 from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.value_class import value_class
@@ -23,6 +23,8 @@ class SavedMode:
     mode: Mode
     peer: Mapping[str, Any] | None = None
     """Under a two-node policy, the other node as an entry of ``members``. node.yaml may predate that node."""
+    absent: str = ""
+    """In the last-node mode, the voter whose absence began it."""
 
     @staticmethod
     def describe_peer(peer: Member) -> Mapping[str, Any]:
@@ -35,6 +37,12 @@ class SavedMode:
         policy, settings = self.mode.policy, self.mode.settings
         keeps_settings = not settings and policy == raw.get("policy")
         fields = {key: value for key, value in raw.items() if keeps_settings or key not in ("policy", *SETTING_KEYS)}
+        if self.mode.stage == TOKENS:
+            # Raft starts from the members in node.yaml if its log has no change of them, so the third voter must stay.
+            # Such a list cannot have a policy, which the caller adds.
+            fields.pop("policy", None)
+            name = self.peer["name"] if self.peer else ""
+            return fields | {"members": [self.peer if entry["name"] == name else entry for entry in raw["members"]]}
         if policy:
             own = [member for member in raw["members"] if member["name"] == raw.get("node")]
             fields |= {"policy": policy, **settings, "members": [*own, self.peer] if self.peer else raw["members"]}
@@ -43,7 +51,7 @@ class SavedMode:
     def write(self, path: Path) -> None:
         """Replace the file durably. Raise ``OSError``, or ``Refused`` if other users control its directory."""
         mode = {"policy": self.mode.policy, "stage": self.mode.stage, "settings": dict(self.mode.settings)}
-        mode |= {"sealedFiles": self.mode.sealed_files}
+        mode |= {"sealedFiles": self.mode.sealed_files} | ({"absent": self.absent} if self.absent else {})
         ensure_private_directory(path.parent)
         replace_file(path, json.dumps({**self.number._asdict(), **mode, "peer": self.peer}).encode() + b"\n")
 
@@ -54,7 +62,8 @@ class SavedMode:
             raw = json.loads(path.read_bytes())
             settings = {key: str(value) for key, value in raw["settings"].items() if key in SETTING_KEYS}
             mode = Mode(str(raw["policy"]), STAGES[STAGES.index(raw["stage"])], settings, str(raw["sealedFiles"]))
-            return cls(StepNumber(int(raw["generation"]), int(raw["step"])), mode, raw["peer"])
+            number = StepNumber(int(raw["generation"]), int(raw["step"]))
+            return cls(number, mode, raw["peer"], str(raw.get("absent", "")))
         except (FileNotFoundError, NotADirectoryError):
             return None
         except (OSError, ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as e:

@@ -69,7 +69,8 @@ class NodePolicySource:
         if config.policy:
             self._prober = self._prober or KernelAddressProber(self._route)
         deps.prober = self._prober if config.policy else None
-        peer = next((member for member in config.voters if member.name != config.name), config.me)
+        others = (member for member in config.voters if member.name != config.name and member.runs_groups)
+        peer = min(others, key=lambda member: member.name == config.absent_voter, default=config.me)
         deps.peer_addresses = dict(zip(config.me.addresses, peer.addresses, strict=False))
         deps.arbiter = arbiter_worker.start_worker(config, self._loop, deps.clock)
         deps.gateway = self._build_gateway(deps, config, peer.name) if config.policy == GATEWAY else None

@@ -508,10 +508,14 @@ class ClusterView:
     operations: tuple[Operation, ...] = ()
     """The unfinished operations, oldest first."""
     uses_tokens: bool = False
-    """Whether the cluster has two nodes and no third voter, and so uses ownership tokens.
+    """Whether the nodes use ownership tokens, because there is no third voter or it is absent.
 
     The leader then moves no group merely because a node is unreachable (docs/guides/two-nodes.md).
     """
+    absent_voter: str = ""
+    """In the last-node mode, the voter whose absence began it."""
+    token_nodes: frozenset[str] = frozenset()
+    """In the last-node mode, the only nodes that get groups."""
     farms: bool = True
     """Whether every member supports groups of mode Farm."""
     prepares_moves: bool = True
@@ -542,6 +546,14 @@ class ClusterView:
             for other in group.rules.mandatory:
                 yielding.setdefault(other, []).append(name)
         object.__setattr__(self, "yielding_groups", yielding)
+
+    def is_excluded(self, node: str) -> bool:
+        """Return whether the node has no token and gets no group until the last-node mode ends."""
+        return bool(self.absent_voter) and node not in self.token_nodes
+
+    def may_serve_unseen(self, node: str) -> bool:
+        """Return whether the last-node mode lets the node keep its groups although a majority cannot reach it."""
+        return bool(self.absent_voter) and node in self.token_nodes
 
     def with_group_on(self, name: str, node: str) -> ClusterView:
         """Return the view as if the group were assigned to ``node``, without copying the other groups."""

@@ -423,6 +423,16 @@ _REASONS = (
         "PolicyChanged", N, "cluster {name} now has the policy {policy}",
         meaning="A change of the two-node policy or of the third voter is complete, or has been undone.",
     ),
+    EventReason(
+        "LastNodeModeStarted", N, "cluster {name} is in the last-node mode, because {node} is absent",
+        meaning="One of three voters has been absent for a minute. A node keeps its groups if the other member fails "
+        "too, but no group fails over.",
+        no_advice="Repair the absent member, or run `hasys member replace`.",
+    ),
+    EventReason(
+        "LastNodeModeEnded", N, "cluster {name} has left the last-node mode",
+        meaning="A majority decides again where the groups run.",
+    ),
     # Configuration changes, recorded with each apply and delete.
     EventReason(
         "ObjectCreated", N, "{actor} created {object}",

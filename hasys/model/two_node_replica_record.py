@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 
-from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.database_replica_record import UNKNOWN_SYSTEM, ReplicaRecord
 from hasys.model.placement_records import RECOVERY_JUMP
 
 OVERRIDE_TIMELINE_JUMP = 100
@@ -43,6 +43,19 @@ def take_by_override(record: ReplicaRecord, node: str, *, is_automatic: bool) ->
         generation=record.generation + 1,
     )
     return LocalRecord(forced, is_pending=True, is_forced=True)
+
+
+def take_from_lost_owner(record: ReplicaRecord) -> ReplicaRecord:
+    """Return a record without an owner that allows for every change that the owner may have made alone."""
+    return replace(
+        record.without_standbys(),
+        system=record.system or UNKNOWN_SYSTEM,
+        primary=record.owner,
+        owner="",
+        requester="",
+        number=record.number + OVERRIDE_TIMELINE_JUMP,
+        generation=record.generation + 1,
+    )
 
 
 def does_copy_prevail(local: LocalRecord, stored: ReplicaRecord, node: str, *, is_serving: bool) -> bool:

@@ -11,6 +11,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.database_replica_record import DatabaseHistory, ReplicaRecord
 from hasys.model.placement_records import Phase, describe_in_sync
 from hasys.placement.node_conditions import condition_of
+from hasys.placement.unseen_writes import explain_unseen_writes
 
 UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
 
@@ -57,9 +58,11 @@ def _explain(node: str, group: Group, view: ClusterView, *, allow_loss: bool) ->
 def explain_replica(node: str, name: str, group: Group, view: ClusterView, *, allow_loss: bool) -> str:
     """Return why one replica keeps the node from taking over, or "". ``allow_loss`` admits an asynchronous standby."""
     record = group.record.copies.get(name)
-    if record is None or name in group.forgotten or record.can_serve(node):
+    if record is None or name in group.forgotten:
         return ""
-    if node not in record.standbys:
+    if record.can_serve(node):
+        reason = explain_unseen_writes(record.primary if name in group.volumes else record.owner, node, view)
+    elif node not in record.standbys:
         reason = describe_in_sync(record)
     elif record.acknowledgements:
         reason = _explain_missing_quorum(node, name, record, group, view)

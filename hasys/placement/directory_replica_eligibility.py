@@ -30,6 +30,7 @@ from hasys.placement.node_conditions import (
     is_manual_only_target,
     node_timeout_start_time,
 )
+from hasys.placement.unseen_writes import explain_unseen_writes
 
 REPORT_GRACE_SECONDS = 10.0
 """The time that a node has to report its replica, for a new group or after the whole cluster has started."""
@@ -124,6 +125,8 @@ def explain_missing_writes(node: str, group: Group, view: ClusterView) -> str:
             msg("placement.directories_in_sync_only_on", "the directories are in sync only on {names}", names=names)
             + detail
         )
+    if record.kept and (reason := explain_unseen_writes(record.writer, node, view)):
+        return reason
     if record.permitted == node:
         return ""
     incarnation = current_incarnations(group, view).get(node)

@@ -34,6 +34,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         return
     if fencing.record != FencingRecord() or not _needs_fence(builder, node):
         return
+    if builder.view.may_serve_unseen(name):
+        return  # If the node boots while it is still cut off, it starts its groups. Only an operator can prevent that.
     due = node_loss_deadline(node, builder.view) + fencing.delay
     executor = next(
         (
@@ -68,9 +70,8 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     """Finish a fence operation when its result has arrived, it has timed out, or its executor is unavailable."""
     if op.outcome and op.succeeded:
         builder.finish_fence_operation(op.node)
-        if not _is_target_back_or_removed(
-            builder, op
-        ):  # Otherwise the node was rebooted and its next boot is in contact.
+        # A target that is back was rebooted, and its next boot is in contact.
+        if not _is_target_back_or_removed(builder, op) and not builder.view.may_serve_unseen(op.node):
             record_powered_off(builder, op.node)
             builder.add_node_event(op.node, "NodeFenced", cause=concat(op.executor, ": ", op.outcome))
         builder.finish_operation(op, True, concat(op.executor, ": ", op.outcome))

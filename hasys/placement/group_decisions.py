@@ -83,7 +83,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     before = builder.groups[name].assignment
     outcome = ROLE_TABLE[situation, automation_policy_of(group, builder.view)]
     lost_record = builder.nodes[group.assignment.node].record if situation is GroupSituation.LOST else None
-    if lost_record is not None and builder.view.uses_tokens and not lost_record.fence_confirmed:
+    may_have_token = builder.view.uses_tokens and not builder.view.is_excluded(group.assignment.node)
+    if lost_record is not None and may_have_token and not lost_record.fence_confirmed:
         phase_override = previous_holder_wait.block_until_fence_confirmed(builder, name, cause)
     else:
         phase_override = role_table_outcomes.apply_outcome(builder, name, situation, outcome, cause)

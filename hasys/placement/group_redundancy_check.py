@@ -57,6 +57,8 @@ def explain_no_takeover(group: Group, view: ClusterView) -> str:
     if not holder:
         return msg("placement.unassigned", "not assigned to any node")
     is_needed_for_quorum = holder in view.nodes and view.nodes[holder].seen.needed and not view.two_node_takeover
+    if view.may_serve_unseen(holder) and not is_needed_for_quorum:
+        return msg("placement.last_node_mode", "no group fails over in the last-node mode")
     if group.farm:
         return farm_relays.explain_not_redundant(group, view) or (
             describe_quorum_loss(holder, view) if is_needed_for_quorum else _describe_takeover_faults(view)
@@ -196,7 +198,7 @@ def voting_members(view: ClusterView) -> dict[str, Node]:
 
 def reconcile(builder: DecisionBuilder) -> None:
     """Record an event for each serving group that has lost or regained its redundancy."""
-    if builder.view.uses_tokens:
+    if builder.view.uses_tokens and not builder.view.absent_voter:
         return
     changed_at = {
         name: max(builder.wait_start_time(node.seen.state_since), builder.wait_start_time(node.seen.connected_since))

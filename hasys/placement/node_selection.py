@@ -39,6 +39,16 @@ def find_node_obstacle(node: str, group: Group, view: ClusterView) -> str:
     condition = condition_of(info, view)
     if not condition.is_ready:
         return msg("placement.node_state", "{state}, {reason}", state=condition.state.value, reason=condition.reason)
+    if view.is_excluded(node):
+        for other in sorted(view.token_nodes & view.nodes.keys()):
+            if condition_of(view.nodes[other], view).is_lost and not view.nodes[other].record.fence_confirmed:
+                return msg(
+                    "placement.awaits_lost_node",
+                    "it takes no group until {node} is back, or is powered off and you run 'hasys fence-confirm "
+                    "{node}'",
+                    node=other,
+                )
+        return msg("placement.awaits_majority", "it takes no group until the last-node mode has ended")
     if node != group.assignment.node and (reason := maintenance.explain_node_maintenance(node, view)):
         return reason
     fault = network_fault_failover.fault_blocking_all_clients(group, node, view)

@@ -366,6 +366,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
         return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
     node = builder.nodes[op.node]
     is_forbidden = bool(group_rules.find_obstacle(op.node, group, builder.view))
+    is_forbidden |= builder.view.is_excluded(op.node) and group_rules.has_live_holder(group, builder.view)
     if builder.get_node_condition(op.node).is_lost or node.is_leaving or not node.runs_groups or is_forbidden:
         return msg(
             "placement.node_cannot_take",
@@ -613,9 +614,13 @@ def _confirm_node_powered_off(builder: DecisionBuilder, op: Operation) -> str:
         )
     fencing.record_powered_off(builder, op.node)
     builder.add_node_event(op.node, "FenceConfirmed", actor=op.actor, cause=op.cause)
-    builder.finish_operation(
-        op, True, msg("placement.fence_confirmed", "{node} is now treated as powered off", node=op.node)
-    )
+    message: str = msg("placement.fence_confirmed", "{node} is now treated as powered off", node=op.node)
+    if builder.view.may_serve_unseen(op.node):
+        message += "; " + msg(
+            "placement.keep_off_until_connected",
+            "keep it off until its network works, because it starts its groups again if it boots in isolation",
+        )
+    builder.finish_operation(op, True, message)
     return ""
 
 

@@ -61,7 +61,8 @@ def blocked_phase_for_holders(builder: DecisionBuilder, name: str) -> PhaseOverr
 def _block_on_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Block the group if a lost node held it under a quorum override or, with two nodes, never released it."""
     group = builder.groups[name]
-    holder, unconfirmed = group.assignment.node, group.seen.may_hold if builder.view.uses_tokens else frozenset[str]()
+    holder, view = group.assignment.node, builder.view
+    unconfirmed = [node for node in group.seen.may_hold if not view.is_excluded(node)] if view.uses_tokens else []
     for nodes, has_override in ((group.seen.unbounded_overrides, True), (unconfirmed if holder else (), False)):
         lost = sorted(
             other
@@ -102,6 +103,14 @@ def block_until_fence_confirmed(builder: DecisionBuilder, name: str, cause: str)
     The node may still be serving behind a cut cable, and only an operator can rule that out.
     """
     holder = builder.groups[name].assignment.node
+    if builder.view.absent_voter:
+        return Phase.BLOCKED, msg(
+            "placement.last_node_needs_fence_confirm",
+            "{cause}; in the last-node mode, {node} may still be serving; start or reconnect it, or make sure that it "
+            "is powered off and run 'hasys fence-confirm {node}'",
+            cause=cause,
+            node=holder,
+        )
     return Phase.BLOCKED, msg(
         "placement.two_nodes_need_fence_confirm",
         "{cause}; without a third voter, the group does not move until you run 'hasys fence-confirm {node}'",

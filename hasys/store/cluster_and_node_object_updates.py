@@ -50,6 +50,8 @@ def build_object_sync_command(
             detection=detection_to_proto(config.detection),
         )
         status = pb.ClusterStatus(level=max_supported_cluster_level.highest_common_level(levels.values()))
+        if status.level >= cluster_level.LAST_NODE:
+            spec.last_node = pb.ClusterSpec.Serve
         cluster = pb.Cluster(metadata=pb.Metadata(name=config.cluster), spec=spec, status=status)
         command.mutations.add(put_spec=wrap(cluster), expect_absent=True)
         event = cluster_event("ClusterCreated", name=config.cluster, profile=config.profile)

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from hasys.api.schema.kinds import copy_object, wrap
 from hasys.config import ARBITER, Member, NodeConfig
 from hasys.config.arbiter import parse_location
 from hasys.config.policy_mode import Mode, StepNumber
+from hasys.conversion.records import replica_record_message, replica_record_of
 from hasys.lease.policy_change import LEASES_MODE, MAJORITY_MODE, PolicyRecord
 from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.two_node_replica_record import take_from_lost_owner
 from hasys.store.policy_record_conversion import policy_record_message, policy_record_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -24,7 +26,7 @@ def current_record(machine: ClusterStateMachine, config: NodeConfig) -> PolicyRe
     cluster = machine.cluster()
     record = policy_record_of(cluster) or PolicyRecord(Mode(config.initial_policy))
     is_behind = StepNumber(cluster.status.history if cluster is not None else 0, record.step) < config.policy_step
-    return PolicyRecord(config.mode, config.policy_step.step) if is_behind else record
+    return PolicyRecord(config.mode, config.policy_step.step, absent=config.absent_voter) if is_behind else record
 
 
 def arbiter_kind(mode: Mode, config: NodeConfig) -> str:
@@ -35,6 +37,8 @@ def arbiter_kind(mode: Mode, config: NodeConfig) -> str:
 
 def pair_of(record: PolicyRecord, members: Iterable[Member]) -> frozenset[str]:
     """Return the two nodes of a cluster that has a two-node policy or is changing to or from one."""
+    if record.absent:
+        return record.pair
     return frozenset(member.name for member in members if member.runs_groups and member.name != record.member)
 
 
@@ -54,14 +58,18 @@ def may_transfer_replica_records(record: PolicyRecord) -> bool:
 
 def transfer_replica_records(machine: ClusterStateMachine, record: PolicyRecord) -> list[store_pb2.Mutation]:
     """Return the mutations that move the ownership of the replica records between the store and the primaries."""
-    if not may_transfer_replica_records(record):
+    may_transfer = may_transfer_replica_records(record)
+    if not may_transfer and not record.absent:
         return []
     mutations = []
     for stored in machine.list("Group"):
         desired = copy_object(stored)
-        if record.mode == MAJORITY_MODE:
-            _take_from_primary(desired.group.status)
-        else:
+        if not may_transfer:
+            volumes = machine.list("ReplicatedVolume", stored.group.metadata.name)
+            _distrust_standbys(desired.group.status, {obj.replicated_volume.metadata.name for obj in volumes}, record)
+        elif record.mode == MAJORITY_MODE:
+            _take_from_primary(desired.group.status, record)
+        elif not record.excludes(stored.group.status.assignment.node):
             databases = {obj.postgresql.metadata.name for obj in machine.list("PostgreSQL", stored.group.metadata.name)}
             _give_to_primary(desired.group.status, databases)
         if desired != stored:
@@ -71,8 +79,25 @@ def transfer_replica_records(machine: ClusterStateMachine, record: PolicyRecord)
     return mutations
 
 
-def _take_from_primary(status: pb.GroupStatus) -> None:
-    if status.directories.kept:
+def _distrust_standbys(status: pb.GroupStatus, volumes: Collection[str], record: PolicyRecord) -> None:
+    """Record that only its own replicas are in sync, for each node that was excluded while it could act alone."""
+    directories = status.directories
+    if directories.kept and record.excludes(directories.writer) and set(directories.members) - {directories.writer}:
+        for node in set(directories.members) - {directories.writer}:
+            del directories.members[node]
+        directories.generation += 1
+    for name, message in status.copies.items():
+        replicas = replica_record_of(message)
+        if replicas.owner and record.excludes(replicas.owner):
+            message.CopyFrom(replica_record_message(take_from_lost_owner(replicas)))
+        elif name in volumes and replicas.partner and replicas.primary not in (record.absent, *record.pair):
+            message.partner = ""
+            message.generation += 1
+
+
+def _take_from_primary(status: pb.GroupStatus, record: PolicyRecord) -> None:
+    # An excluded primary may have unreported changes, so it keeps the set until it returns or a user overrules it.
+    if status.directories.kept and not record.excludes(status.directories.writer):
         status.directories.kept = False
         status.directories.generation += 1
     for replicas in status.copies.values():
@@ -97,7 +122,7 @@ def _give_to_primary(status: pb.GroupStatus, databases: Iterable[str]) -> None:
 def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Iterable[str]) -> str:
     """Return what the change in progress does, what it waits for and how to undo it, or "" if there is none."""
     target, third, members = record.target, record.member, tuple(members)
-    if target is None:
+    if target is None or record.absent:
         return ""
     is_member, is_growing = any(member.name == third for member in members), target == MAJORITY_MODE
     if is_growing and third:
@@ -106,12 +131,7 @@ def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Ite
         goal = msg("policy_change.removing", "removing {node}, then policy {policy}", node=third, policy=str(target))
     else:
         goal = msg("policy_change.changing", "changing to policy {policy}", policy=str(target))
-    waits = [
-        msg("policy_change.waiting_for_node_because", "waiting for {node} ({reason})", node=node, reason=reason)
-        if (reason := record.obstacles.get(node))
-        else msg("policy_change.waiting_for_node", "waiting for hasys on {node}", node=node)
-        for node in sorted(pair_of(record, members) - record.confirmed if record.previous else ())
-    ]
+    waits = describe_awaited_nodes(record, pair_of(record, members))
     if not waits and is_growing and third and third not in voters:
         waits.append(
             msg("policy_change.waiting_for_join", "waiting for 'hasys join' on {node}", node=third)
@@ -121,6 +141,16 @@ def describe_change(record: PolicyRecord, members: Iterable[Member], voters: Ite
     if can_undo(record, members):
         waits.append(msg("policy_change.undo_advice", "to undo, run 'hasys policy undo'"))
     return concat(goal, ": ", join_texts("; ", waits)) if waits else goal
+
+
+def describe_awaited_nodes(record: PolicyRecord, pair: frozenset[str]) -> list[str]:
+    """Return a text for each node that has not confirmed the present step."""
+    return [
+        msg("policy_change.waiting_for_node_because", "waiting for {node} ({reason})", node=node, reason=reason)
+        if (reason := record.obstacles.get(node))
+        else msg("policy_change.waiting_for_node", "waiting for hasys on {node}", node=node)
+        for node in sorted(pair - record.confirmed if record.previous else ())
+    ]
 
 
 def can_undo(record: PolicyRecord, members: Iterable[Member]) -> bool:

@@ -13,6 +13,7 @@ import logging
 import math
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 
 from hasys.api.client.context import targets_of
@@ -109,11 +110,13 @@ class Store:
         self.controllers.set_authorizer(self.api.operation_denial_reason)
         self.leadership = ReachabilityMonitor(
             config.name, self.engine, self.leases.probes, lambda: self.directory.members,
-            may_transfer=lambda: not self._policy.mode.policy, prefer_nodes=is_shared or IS_WINDOWS,
+            may_transfer=lambda: not self._policy.mode.policy or bool(self._policy.absent),
+            prefer_nodes=is_shared or IS_WINDOWS,
             get_serving=lambda: {group.node for group in self.assigned().groups.values()},
             get_primary_site=lambda: self.machine.primary_site,
         )  # fmt: skip
         self.status.get_lost_paths = lambda node: self.leadership.lost_paths.iter_paths_from_node(node)
+        self.status.get_last_node_warning = lambda: self.policy_changes.last_node_warning
         self._client_servers = ClientServerListUpdater(config, targets_of(config.store_members))
         self.directory.subscribe(self._on_members_change)
         self.engine.on_change(self.leadership.wake)
@@ -188,7 +191,9 @@ class Store:
 
     def _apply_policy(self) -> None:
         record = self._policy
-        self.leases.grantor.set_modes(record.modes, cluster_policy.pair_of(record, self.directory.members))
+        if not record.step and (cluster := self.machine.cluster()) is not None and cluster.status.history:
+            record = replace(record, step=1)  # A node may follow a step of an earlier generation that this log lacks.
+        self.leases.grantor.follow(record, cluster_policy.pair_of(record, self.directory.members))
         self.policy_changes.wake()
         self.leadership.wake()
 

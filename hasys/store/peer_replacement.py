@@ -41,7 +41,7 @@ FIRST_VOTE_FILE = "first-vote"
 def peer_replacement_hint(config: NodeConfig, lost: str) -> str:
     """Return the text to append to the status of an unreachable node, or "" unless the cluster has two nodes."""
     peer = next((member for member in config.members if member.name == lost), None)
-    if not config.policy or peer is None:
+    if not config.policy or config.absent_voter or peer is None:
         return ""
     return "; " + msg(
         "peer_replacement.hint",

@@ -29,14 +29,15 @@ def policy_record_of(cluster: pb.Cluster | None) -> PolicyRecord | None:
     )
     return PolicyRecord(
         mode_of(message.mode), message.step, previous, target, origin, message.member, frozenset(message.confirmed),
-        get_prose(message, "obstacles"),
+        get_prose(message, "obstacles"), message.absent, frozenset(message.pair),
     )  # fmt: skip
 
 
 def policy_record_message(record: PolicyRecord) -> pb.PolicyRecord:
     message = pb.PolicyRecord(
-        mode=mode_message(record.mode), step=record.step, member=record.member, confirmed=sorted(record.confirmed)
-    )
+        mode=mode_message(record.mode), step=record.step, member=record.member, confirmed=sorted(record.confirmed),
+        absent=record.absent, pair=sorted(record.pair),
+    )  # fmt: skip
     for name in _OPTIONAL_MODES:
         if (mode := getattr(record, name)) is not None:
             getattr(message, name).MergeFrom(mode_message(mode))

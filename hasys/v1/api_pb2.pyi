@@ -2200,6 +2200,8 @@ class ClusterView(_message.Message):
     DETECTION_TIME_FIELD_NUMBER: _builtins.int
     ARBITER_FIELD_NUMBER: _builtins.int
     POLICY_CHANGE_FIELD_NUMBER: _builtins.int
+    ABSENT_VOTER_FIELD_NUMBER: _builtins.int
+    LAST_NODE_FIELD_NUMBER: _builtins.int
     UNFINISHED_COMMANDS_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
@@ -2228,6 +2230,10 @@ class ClusterView(_message.Message):
     """Under the policy `arbiter`, the kind of its storage: disk, nfs, smb or s3."""
     policy_change: _builtins.str
     """The change of the policy or of the third voter that is in progress, with what it waits for. Empty if there is none."""
+    absent_voter: _builtins.str
+    """In the last-node mode, the voter whose absence began it. The nodes then keep their groups without a majority."""
+    last_node: _builtins.str
+    """The state of the last-node mode, or why it cannot begin although a voter is absent. Otherwise empty."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -2278,12 +2284,14 @@ class ClusterView(_message.Message):
         detection_time: _duration_pb2.Duration | None = ...,
         arbiter: _builtins.str = ...,
         policy_change: _builtins.str = ...,
+        absent_voter: _builtins.str = ...,
+        last_node: _builtins.str = ...,
         unfinished_commands: _abc.Iterable[_objects_pb2.UnfinishedCommand] | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "silent", b"silent", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["arbiter", b"arbiter", "behind", b"behind", "codes", b"codes", "commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "policy_change", b"policy_change", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "unfinished_commands", b"unfinished_commands", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent_voter", b"absent_voter", "arbiter", b"arbiter", "behind", b"behind", "codes", b"codes", "commits", b"commits", "detection", b"detection", "detection_time", b"detection_time", "failover_bound", b"failover_bound", "heir", b"heir", "home", b"home", "last_node", b"last_node", "leader", b"leader", "member", b"member", "name", b"name", "policy", b"policy", "policy_change", b"policy_change", "profile", b"profile", "quorum", b"quorum", "rival", b"rival", "role", b"role", "silent", b"silent", "term", b"term", "time", b"time", "unfinished_commands", b"unfinished_commands", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -6085,11 +6085,29 @@ class ClusterSpec(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    class _LastNode:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _LastNodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[ClusterSpec._LastNode.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        Stop: ClusterSpec._LastNode.ValueType  # 0
+        Serve: ClusterSpec._LastNode.ValueType  # 1
+
+    class LastNode(_LastNode, metaclass=_LastNodeEnumTypeWrapper): ...
+    Stop: ClusterSpec.LastNode.ValueType  # 0
+    Serve: ClusterSpec.LastNode.ValueType  # 1
+
     PROFILE_FIELD_NUMBER: _builtins.int
     TIMING_FIELD_NUMBER: _builtins.int
     DETECTION_FIELD_NUMBER: _builtins.int
+    LAST_NODE_FIELD_NUMBER: _builtins.int
     profile: _builtins.str
     """The timing profile: default, fast, fastest or wan."""
+    last_node: Global___ClusterSpec.LastNode.ValueType
+    """What a node does with its groups when the two other voters fail one after the other. A new cluster has Serve, and
+    a cluster without a value stops them. A manifest that omits the field keeps the present value.
+    """
     @_builtins.property
     def timing(self) -> Global___Timing:
         """Individual values that override those of the profile."""
@@ -6104,12 +6122,15 @@ class ClusterSpec(_message.Message):
         profile: _builtins.str = ...,
         timing: Global___Timing | None = ...,
         detection: Global___Detection | None = ...,
+        last_node: Global___ClusterSpec.LastNode.ValueType | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["detection", b"detection", "timing", b"timing"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_last_node", b"_last_node", "detection", b"detection", "last_node", b"last_node", "timing", b"timing"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["detection", b"detection", "profile", b"profile", "timing", b"timing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_node", b"_last_node", "detection", b"detection", "last_node", b"last_node", "profile", b"profile", "timing", b"timing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__last_node: _TypeAlias = _typing.Literal["last_node"]  # noqa: Y015
+    _WhichOneofArgType__last_node: _TypeAlias = _typing.Literal["_last_node", b"_last_node"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__last_node) -> _WhichOneofReturnType__last_node | None: ...
 
 Global___ClusterSpec: _TypeAlias = ClusterSpec  # noqa: Y015
 
@@ -6436,11 +6457,15 @@ class PolicyRecord(_message.Message):
     MEMBER_FIELD_NUMBER: _builtins.int
     CONFIRMED_FIELD_NUMBER: _builtins.int
     OBSTACLES_FIELD_NUMBER: _builtins.int
+    ABSENT_FIELD_NUMBER: _builtins.int
+    PAIR_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     step: _builtins.int
     """Increases whenever `mode` changes."""
     member: _builtins.str
     """The third member. It joins if `target` has no policy, and leaves otherwise."""
+    absent: _builtins.str
+    """The voter whose absence began the last-node mode, until that mode has ended."""
     codes: _builtins.str
     """For translation. See the option `prose`."""
     @_builtins.property
@@ -6465,6 +6490,10 @@ class PolicyRecord(_message.Message):
     def obstacles(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Why a node has not completed the step."""
 
+    @_builtins.property
+    def pair(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """With `absent`, the nodes that follow the steps. No other node gets a group."""
+
     def __init__(
         self,
         *,
@@ -6476,11 +6505,13 @@ class PolicyRecord(_message.Message):
         member: _builtins.str = ...,
         confirmed: _abc.Iterable[_builtins.str] | None = ...,
         obstacles: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        absent: _builtins.str = ...,
+        pair: _abc.Iterable[_builtins.str] | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["mode", b"mode", "origin", b"origin", "previous", b"previous", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "confirmed", b"confirmed", "member", b"member", "mode", b"mode", "obstacles", b"obstacles", "origin", b"origin", "previous", b"previous", "step", b"step", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["absent", b"absent", "codes", b"codes", "confirmed", b"confirmed", "member", b"member", "mode", b"mode", "obstacles", b"obstacles", "origin", b"origin", "pair", b"pair", "previous", b"previous", "step", b"step", "target", b"target"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -65,6 +65,8 @@ def _cluster_json(cluster: api.ClusterView) -> dict[str, Any]:
             "profile",
             "policy",
             "policy_change",
+            "absent_voter",
+            "last_node",
             "home",
             "rival",
             "heir",

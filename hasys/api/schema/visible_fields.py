@@ -69,7 +69,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     ),
     "NodeReboot": Fields(all_groups="boot_id group epoch cause due"),
     "Cluster": Fields("metadata spec status"),
-    "ClusterSpec": Fields("profile timing detection"),
+    "ClusterSpec": Fields("profile timing detection last_node"),
     "Timing": Fields("ttl heartbeat keepalive leader_fallback election_min election_max rtt fsync fence_budget "
                      "agent_grace"),
     "Detection": Fields("interval misses"),
@@ -78,7 +78,7 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "UnfinishedCommand": Fields(
         "name id group command remedy host since interrupted expiry", administrators="undo"
     ),
-    "PolicyRecord": Fields("mode step previous target origin member confirmed", shared_text="obstacles"),
+    "PolicyRecord": Fields("mode step previous target origin member confirmed absent pair", shared_text="obstacles"),
     "PolicyMode": Fields("policy stage", all_groups="settings", administrators="sealed_files"),
     # The parts of a group that cover several groups
     "Adoption": Fields(
@@ -93,8 +93,8 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
                              by_group="gone_groups"),
     "ClusterView": Fields(
         "name leader term quorum voters profile failover_bound time policy commits role silent home rival heir behind "
-        "member detection detection_time arbiter unfinished_commands",
-        shared_text="policy_change",
+        "member detection detection_time arbiter unfinished_commands absent_voter",
+        shared_text="policy_change last_node",
     ),
     "CommitView": Fields("count median p90 p99 longest"),
     "NodeView": Fields(
@@ -180,6 +180,8 @@ PUBLIC_MESSAGES: Mapping[str, str] = {
         "node_status.no_leader", "node_status.open_firewall", "node_status.unreachable_from",
         "placement.node_restarted", "policy_change.adding", "policy_change.changing", "policy_change.removing",
         "policy_change.waiting_for_join", "policy_change.waiting_for_node", "policy_change.waiting_for_node_because",
+        "last_node.active", "last_node.awaits_node", "last_node.disabled", "last_node.entering", "last_node.leaving",
+        "last_node.needs_three_voters", "last_node.unavailable",
         "visibility.interface_failed",
     ), "node policy"),
 }  # fmt: skip

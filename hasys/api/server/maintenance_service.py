@@ -308,7 +308,7 @@ class MaintenanceService:
         voters = [m.name for m in self._directory.members if m.is_voter and m.name not in learners]
         future_voters = len(voters) + len(learners)
         if future_voters == 2:
-            if self._planner().record.mode.policy:
+            if (record := self._planner().record).mode.policy and not record.absent:
                 return []
             return [
                 msg(

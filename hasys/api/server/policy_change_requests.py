@@ -19,7 +19,7 @@ from hasys.lease.policy_change import MAJORITY_MODE, PolicyRecord
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.store import cluster_policy
+from hasys.store import cluster_policy, last_node
 from hasys.store.state_machine import ClusterStateMachine
 
 
@@ -38,7 +38,7 @@ class PolicyChangePlanner:
         if record.target == MAJORITY_MODE and record.member == member.name:
             return record
         self._check_no_change_in_progress()
-        if not record.mode.policy:
+        if not record.mode.policy or record.absent:
             return record
         if not member.is_voter or member.site != self._config.me.site:
             raise Refused(
@@ -57,7 +57,7 @@ class PolicyChangePlanner:
             unfinished = (mode for mode in (record.target, record.origin) if mode is not None and mode.policy)
             return record.aim_at(self._validated(requested or next(unfinished, Mode(SAFE)), name))
         self._check_no_change_in_progress()
-        if record.mode.policy:
+        if record.mode.policy and not record.absent:
             raise Refused(
                 msg(
                     "member_workflow.two_node_policy",
@@ -85,7 +85,18 @@ class PolicyChangePlanner:
                         group=fault.ref.group,
                     )
                 )
-        return record.aim_at(target, name)
+        if not record.absent:
+            return record.aim_at(target, name)
+        if record.pair != {member.name for member in self._members} - {name}:
+            raise Refused(
+                msg(
+                    "api.removal_in_last_node_mode",
+                    "{node} cannot be removed until the last-node mode has ended; see 'hasys status'",
+                    node=name,
+                )
+            )
+        # The same two nodes are already on the way to a two-node policy.
+        return replace(record, target=target, origin=MAJORITY_MODE, member=name, absent="", pair=frozenset())
 
     def set_policy(self, requested: Mode) -> PolicyRecord:
         """Plan another policy. A request without settings keeps those of the present policy if it names that one."""
@@ -93,6 +104,8 @@ class PolicyChangePlanner:
         if record.target == MAJORITY_MODE and record.member:
             self._check_no_change_in_progress()
         self._check_is_pair_without(record.member)
+        if record.absent:
+            raise Refused(last_node.describe(record, ()) or msg("last_node.leaving", "leaving the last-node mode"))
         if not requested.settings and requested.policy and requested.policy == record.mode.policy:
             target = replace(record.mode, stage="")
             self._check_objects(target.policy)

@@ -12,8 +12,8 @@ from dataclasses import replace
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.assignment_check import explain_not_assigned
-from hasys.config.policy_mode import Mode
 from hasys.conversion.records import group_record, replica_record_of, write_record
+from hasys.lease.policy_change import PolicyRecord
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import (
@@ -72,13 +72,14 @@ def plan_record_change(
 
 
 def plan_record_replacement(
-    request: api_pb2.ChangeCopiesRequest, machine: ClusterStateMachine, mode: Mode
+    request: api_pb2.ChangeCopiesRequest, machine: ClusterStateMachine, policy: PolicyRecord
 ) -> tuple[store_pb2.Mutation, pb.Copies]:
     """Return the mutation that stores a record on which the agents of a two-node cluster have decided, and that record.
 
-    ``mode`` is the cluster's present mode. Raise ``Refused`` if the stored record has changed since it was read.
+    Raise ``Refused`` if the stored record has changed since it was read.
     """
-    if not mode.may_have_tokens or machine.cluster_level < cluster_level.POSTGRESQL_OPERATIONS:
+    has_own_copy = policy.mode.may_have_tokens and not policy.excludes(request.node)
+    if not has_own_copy or machine.cluster_level < cluster_level.POSTGRESQL_OPERATIONS:
         raise Refused(msg("api.unknown_change", "the request contains no change that this version supports"))
     stored = machine.get(Ref("Group", "", request.group))
     if stored is None or machine.get(Ref("PostgreSQL", request.group, request.name)) is None:

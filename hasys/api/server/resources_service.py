@@ -38,7 +38,7 @@ from hasys.model.cluster_view import ClusterView
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, HasysError, NotFound
 from hasys.model.timing import Timing
-from hasys.store import cluster_policy
+from hasys.store import cluster_policy, last_node
 from hasys.store.commit_and_node_metrics_cache import MAX_REPORTS_PER_SECOND, StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.policy_record_conversion import policy_record_of
@@ -205,6 +205,7 @@ class ResourcesService:
                 )
             if obj.HasField("cluster"):
                 complete_timing(obj.cluster, self._machine.cluster(), self._policy.mode.policy, self._initial_timing)
+                last_node.keep_stored_setting(obj.cluster, self._machine.cluster())
         if unreported := nodes_missing_interface_report(request.objects, self._machine, self._metrics):
             await self._metrics.wait_for_reports(unreported, REPORT_WAIT_SECONDS)
         if faults := list(infer_interfaces(request.objects, self._machine, self._metrics)):
@@ -241,6 +242,7 @@ class ResourcesService:
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []
         faults = check_objects(request.objects, self._machine, removed=frozenset(pruned))
+        faults = faults or list(last_node.check_objects(request.objects, self._machine, self._policy))
         for policy in cluster_policy.applicable_policies(self._policy):
             faults = faults or list(
                 check_two_node_replication(request.objects, self._machine, policy, self._machine.cluster_level)
@@ -402,7 +404,7 @@ class ResourcesService:
             if is_version_change(request):
                 mutations, record = plan_version_change(request, self._machine)
             elif request.HasField("put"):
-                mutation, record = plan_record_replacement(request, self._machine, self._policy.mode)
+                mutation, record = plan_record_replacement(request, self._machine, self._policy)
                 mutations = [mutation]
             else:
                 mutation, record = plan_record_change(request, self._machine)
@@ -525,6 +527,8 @@ def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
     if resource is not None and (feature := resource_kind(resource).feature_level(resource)):
         return feature
     match kind:  # The first match decides, so the cases of one kind are in descending order of level.
+        case "Cluster" if obj.cluster.spec.HasField("last_node"):
+            return msg("feature.last_node", "the setting lastNode"), cluster_level.LAST_NODE
         case "Cluster" if obj.cluster.spec.profile == "fastest":
             return msg("feature.profile_fastest", "the profile fastest"), cluster_level.FAILOVER_OPTIONS
         case "Monitor" if obj.monitor.spec.tracking:

@@ -411,7 +411,8 @@ async def recreate_member_dir(name: str) -> None:
             alive = {node.name for node in (await client.status()).nodes if node.state in ("Ready", "Drained")}
         except Unavailable:  # A new cluster has no leader until this member is up.
             local_config = load_local_member(current_cluster_dir())
-            if local_config.policy and local_config.object_cache_file.exists():  # Only a leader could admit the member.
+            is_pair = local_config.policy and not local_config.absent_voter
+            if is_pair and local_config.object_cache_file.exists():  # Only a leader could admit the member.
                 raise Refused(
                     msg(
                         "cli_member.invite_without_quorum",

@@ -106,11 +106,13 @@ def _split_brain_warning(request: OverrideRequest, config: NodeConfig | None) ->
             "  {node} runs {group} with its last known settings until the nodes reconnect; "
             "the group then stays where it is serving.",
             policy=config.policy,
-            others=", ".join(member.name for member in config.members if member.name != request.node),
+            others=", ".join(
+                member.name for member in config.members if member.name != request.node and member.runs_groups
+            ),
             group=request.group,
             node=request.node,
         )
-    return msg(
+    warning = msg(
         "cli_failover.override_warning",
         "WARNING: there is no majority, so only your confirmation prevents a second node from running {group}.\n"
         "  Confirm only if no other node runs it, and the other nodes cannot form a majority "
@@ -121,3 +123,9 @@ def _split_brain_warning(request: OverrideRequest, config: NodeConfig | None) ->
         group=request.group,
         node=request.node,
     )
+    # A node that was absent cannot know whether the others have entered that mode.
+    last_node = msg(
+        "cli_failover.last_node_warning",
+        "In the last-node mode, a node serves even without a majority: every other server must be powered off.",
+    )
+    return warning + "\n  " + last_node

@@ -65,6 +65,8 @@ def render_status(
     """
     nodes = [_node_row(node, has_leader=bool(status.cluster.leader)) for node in status.nodes]
     parts: list[object] = [_cluster_summary(status.cluster)]
+    if status.cluster.last_node:
+        parts += [_translated_text(get_prose(status.cluster, "last_node"), style="bold yellow")]
     if assumption := describe_assumption(status.cluster.policy, status.cluster.arbiter):
         parts += [_translated_text(assumption, style="dim")]
     parts += [Text()]
@@ -195,7 +197,7 @@ def format_detection(cluster: api.ClusterView) -> str:
 
 def format_no_quorum(cluster: api.ClusterView) -> str:
     """Return the warning that the cluster has no quorum, with the consequence for its groups."""
-    if cluster.policy:
+    if cluster.policy or cluster.absent_voter:
         return msg("status_view.no_quorum_groups_kept", "no quorum: nothing can be changed, nodes keep their groups")
     return msg("status_view.no_quorum_leases_expire", "no quorum: nothing can be changed, leases are not renewed")
 

@@ -247,7 +247,7 @@ class OutageTracker:
         self._settling_since.clear()
         held = {view.name: view for status in responses.values() for view in status.groups if view.held_by}
         for status in responses.values():
-            self._has_policy = bool(status.cluster.policy)
+            self._has_policy = bool(status.cluster.policy or status.cluster.absent_voter)
             for view in status.groups:
                 if view.name not in self.groups:
                     self.groups[view.name] = TrackedGroup(view.epoch, stopped=view.stopped)
@@ -327,7 +327,8 @@ class OutageTracker:
             self._on_majority_restored(
                 status, self._episode_start, same_leader=leadership == self._leadership and cluster.term > 0
             )
-        self._episode_start, self._leadership, self._has_policy = None, leadership, bool(cluster.policy)
+        self._episode_start, self._leadership = None, leadership
+        self._has_policy = bool(cluster.policy or cluster.absent_voter)
         self._version = status.resource_version
         self._lease_seconds = cluster.failover_bound.ToNanoseconds() / 1e9
         self._majority_at, self.reachability, self.observed_until = (

@@ -9,9 +9,10 @@ from hasys.model.cluster_view import ClusterView, DatabaseReplica, Group
 from hasys.model.coded_messages import concat
 from hasys.model.database_replica_record import UNKNOWN_SYSTEM, ReplicaRecord
 from hasys.model.placement_records import RECOVERY_JUMP, GroupRecord, ResourceState
-from hasys.model.two_node_replica_record import OVERRIDE_TIMELINE_JUMP
+from hasys.model.two_node_replica_record import OVERRIDE_TIMELINE_JUMP, take_from_lost_owner
 from hasys.placement import database_eligibility
 from hasys.placement.replicated_data.base import NewGeneration, ReplicatedData
+from hasys.placement.unseen_writes import explain_unseen_writes
 
 TIMELINE_JUMP = 100
 """How far a timeline number jumps ahead. It is small, because each timeline is a small file next to the WAL."""
@@ -63,7 +64,12 @@ class _RecordedReplicas:
         return self.group.outdated_data_reason(node) if self.is_recorded and node not in self.current_nodes else ""
 
     def forced_to(self, record: GroupRecord, node: str, view: ClusterView) -> GroupRecord:
-        return self._put(record, self._stored.force_primary(node)) if self.explain_loss(node, view) else record
+        if not self.explain_loss(node, view):
+            return record
+        entry = self._stored
+        if explain_unseen_writes(entry.owner, node, view):
+            entry = take_from_lost_owner(entry)
+        return self._put(record, entry.without_standbys().force_primary(node))
 
     def _advance(self, record: GroupRecord, generation: NewGeneration, source: str, system: str) -> GroupRecord:
         entry, steps = self._stored, generation.steps

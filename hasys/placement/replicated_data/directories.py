@@ -101,7 +101,9 @@ class Directories(ReplicatedData):
     def forced_to(self, record: GroupRecord, node: str, view: ClusterView) -> GroupRecord:
         if not self.explain_loss(node, view):
             return record
-        step = 1
+        stored = record.directories
+        may_be_ahead = stored.kept and stored.writer not in eligibility.current_incarnations(self.group, view)
+        step = SITE_GENERATION_STEP if may_be_ahead else 1  # A lost owner may have advanced the generation alone.
         if not self.is_recorded:  # A node that is down would return with a higher generation, and count as newer.
             reports = [replica.metadata for replica in self.group.directory_replicas.values() if replica.metadata]
             step = SITE_GENERATION_STEP + max((max(r.copies.generation, r.floor) for r in reports), default=0)

@@ -71,7 +71,7 @@ class PolicyFollower(ChangeSender):
         obstacle = await self._complete_step(record, number)
         now = anyio.current_time()
         self._blocked_since = (self._blocked_since or now) if obstacle else None
-        is_awaited = record.previous is not None and node != record.member and node not in record.confirmed
+        is_awaited = record.previous is not None and not record.excludes(node) and node not in record.confirmed
         is_due = self._blocked_since is None or (
             now > self._blocked_since + REPORT_DELAY_SECONDS and obstacle != record.obstacles.get(node)
         )
@@ -106,7 +106,9 @@ class PolicyFollower(ChangeSender):
 
     def _mode_to_save(self, record: PolicyRecord, number: StepNumber) -> SavedMode:
         node, nodes = self._config.name, self._cache.nodes
-        mode = MAJORITY_MODE if node == record.member else record.mode
+        mode = MAJORITY_MODE if record.excludes(node) else record.mode
+        if record.absent:
+            return SavedMode(number, mode, absent=record.absent if mode.may_have_tokens else "")
         peer = min(nodes.keys() - {node, record.member}, default="") if mode.policy else ""
         return SavedMode(
             number, mode, SavedMode.describe_peer(member_from_proto(peer, nodes[peer].spec)) if peer else None

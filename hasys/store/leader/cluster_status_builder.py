@@ -37,7 +37,7 @@ from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_no_takeover, explain_not_redundant, explain_standby_not_ready
 from hasys.placement.maintenance import explain_maintenance
 from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
-from hasys.store import cluster_policy
+from hasys.store import cluster_policy, last_node
 from hasys.store.cluster_and_node_object_updates import detection_time
 from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
@@ -88,6 +88,7 @@ class StatusBuilder:
         self._cache = GroupStatusCache(self._group_status)
         self.get_lost_paths: Callable[[str], Iterable[api.WayView]] = lambda node: ()
         """Returns the network paths from a node on which its probes get no reply."""
+        self.get_last_node_warning: Callable[[], str] = str
 
     def __call__(self, group: str = "") -> api.StatusResponse:
         """Return the status of the whole cluster, or of one group and the nodes.
@@ -164,7 +165,8 @@ class StatusBuilder:
             voters=len(status.voters),
             profile=cluster.spec.profile if cluster else self._config.profile,
             time=protobuf_time_conversion.now(),
-            policy=self._policy.mode.policy,
+            policy="" if self._policy.absent else self._policy.mode.policy,
+            absent_voter=self._policy.absent if self._policy.mode.may_have_tokens else "",
             arbiter=cluster_policy.arbiter_kind(self._policy.mode, self._config),
             commits=self.commits.view() if view is not None else None,
             silent=_rounded_duration(status.leaderless_seconds) if status.leaderless_seconds else None,
@@ -178,7 +180,14 @@ class StatusBuilder:
             result.detection.CopyFrom(cluster.spec.detection)
         result.detection_time.CopyFrom(_rounded_duration(detection_time(self._config, self._machine)))
         members = self._engine.members() or self._config.members
-        set_prose(result, policy_change=cluster_policy.describe_change(self._policy, members, status.voters))
+        connected = {self._name, *(status.connected if status.responsive is None else status.responsive)}
+        if view is not None:
+            connected -= {n for n in view.token_nodes & view.nodes.keys() if condition_of(view.nodes[n], view).is_lost}
+        set_prose(
+            result,
+            policy_change=cluster_policy.describe_change(self._policy, members, status.voters),
+            last_node=last_node.describe(self._policy, connected) or self.get_last_node_warning(),
+        )
         if view is not None and not view.uses_tokens:
             result.failover_bound.CopyFrom(_rounded_duration(view.timing.failover_bound))
         return result

@@ -176,11 +176,14 @@ class Controllers:
             return None
         timing, ttl_max = cluster_and_node_object_updates.current_timing(self._config, self._machine)
         view = self._view_builder.build(now, self._track_term(proof, now), timing.relaxed_for_max_ttl(ttl_max))
-        mode = cluster_policy.current_record(self._machine, self._config).mode
+        policy = cluster_policy.current_record(self._machine, self._config)
+        mode = policy.mode
         supports_farms = self._machine.cluster_level >= cluster_level.FARMS
         return replace(
             view,
             uses_tokens=mode.may_have_tokens,
+            absent_voter=policy.absent if mode.may_have_tokens else "",
+            token_nodes=policy.pair,
             two_node_takeover=mode.policy in TAKEOVER_POLICIES,
             farms=supports_farms,
             prepares_moves=self._machine.cluster_level >= cluster_level.DESTINATIONS,

@@ -99,4 +99,4 @@ def _cluster_wide_cache_key(view: ClusterView) -> object:
         (name, condition_of(node, view), node.role, node.record, node.fencing, _stable_fields(node.seen))
         for name, node in view.nodes.items()
     ]
-    return view.timing, view.uses_tokens, view.two_node_takeover, view.leader_since, nodes
+    return view.timing, view.uses_tokens, view.token_nodes, view.two_node_takeover, view.leader_since, nodes

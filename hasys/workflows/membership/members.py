@@ -147,6 +147,23 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
     check_no_group_stranded(name, groups)
 
 
+async def check_no_unseen_writes(client: Client, name: str) -> None:
+    """Raise :class:`Refused` if the replica records cannot show yet what would be lost with this failed node."""
+    if (await client.status()).cluster.absent_voter in ("", name):
+        return
+    for group in await list_groups(client):
+        if _may_still_hold_group(group, name):
+            raise Refused(
+                msg(
+                    "member_workflow.may_serve_unseen",
+                    "in the last-node mode, {node} may still be serving {group}; make sure that it is powered off, "
+                    "and run 'hasys fence-confirm {node}' first",
+                    node=name,
+                    group=group.metadata.name,
+                )
+            )
+
+
 def check_no_group_stranded(name: str, groups: Iterable[pb.Group]) -> None:
     """Raise :class:`Refused` if a group has no node other than ``name``."""
     stranded = [g.metadata.name for g in groups if not g.metadata.owner and set(node_names(g)) == {name}]

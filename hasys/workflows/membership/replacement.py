@@ -28,7 +28,13 @@ from hasys.workflows.membership.group_nodes import (
     load_group,
     node_names,
 )
-from hasys.workflows.membership.members import DirectoryFactory, add_member, drain_node, remove_from_groups
+from hasys.workflows.membership.members import (
+    DirectoryFactory,
+    add_member,
+    check_no_unseen_writes,
+    drain_node,
+    remove_from_groups,
+)
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.protection import manager_protection
 
@@ -81,6 +87,8 @@ async def replace_member(
     needs_directory = name not in views or is_awaited or (name == old and not is_running)
     if old in views:
         _check_successor(views[old], name, spec, views.get(name), groups, needs_directory)
+    if groups and not is_running:
+        await check_no_unseen_writes(client, old)
     for group in groups if not is_running else ():
         check_can_lose_node(await load_group(client, group), old)
     if needs_directory:

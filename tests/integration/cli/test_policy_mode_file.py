@@ -12,7 +12,7 @@ from hasys.config.arbiter import CREDENTIALS_FILE
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.node_yaml_parser import load
 from hasys.config.policy_mode import DISARMED, Mode, StepNumber
-from hasys.lease.policy_change import MAJORITY_MODE, SAFE_MODE, PolicyRecord
+from hasys.lease.policy_change import MAJORITY_MODE, SAFE_MODE, TOKENS_MODE, PolicyRecord
 from hasys.model.errors import ConfigRefused
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
 from hasys.reconciler.guard.policy_follower import PolicyFollower
@@ -70,6 +70,24 @@ async def test_saved_mode_overrides_node_yaml_and_never_goes_back(node: Node) ->
     assert (await node.follow(PolicyRecord(SAFE_MODE, 2))).policy == ""
     assert (await node.follow(None)).policy == ""
     assert node.config.path.read_text() == text
+
+
+@pytest.mark.parametrize(
+    ("record", "policy", "absent"),
+    [
+        (PolicyRecord(TOKENS_MODE, 2, target=SAFE_MODE, member="w"), "safe", ""),
+        (PolicyRecord(TOKENS_MODE, 2, absent="n2", pair=frozenset({"n1"})), "safe", "n2"),
+        (PolicyRecord(TOKENS_MODE, 2, absent="n1", pair=frozenset({"n2"})), "", ""),
+    ],
+)
+async def test_node_keeps_its_third_voter_while_the_cluster_has_tokens(
+    hasys: Run, tmp_path: Path, record: PolicyRecord, policy: str, absent: str
+) -> None:
+    members = ("--node", "n1=192.0.2.11", "--node", "n2=192.0.2.12", "--witness", "w=192.0.2.13")
+    assert hasys("init", "--cluster", "c", *members, "--out", tmp_path / "c").exit_code == 0
+    node = Node(load(tmp_path / "c" / "n1"))
+    config = await node.follow(record)
+    assert (config.members, config.policy, config.absent_voter) == (node.config.members, policy, absent)
 
 
 async def test_step_is_not_confirmed_while_a_replica_record_is_unreported(node: Node) -> None:

@@ -11,6 +11,7 @@ import anyio
 import pytest
 
 from hasys.conversion.records import replica_record_message, replica_record_of
+from hasys.lease.policy_change import TOKENS_MODE, PolicyRecord
 from hasys.model.database_replica_record import Begin, Lead, Pair, ReplicaRecord, check_generation
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
@@ -34,7 +35,7 @@ class Store:
         self.cache.apply(
             WatchBatch([(pb.Object(group=self.group), False), (pb.Object(postgresql=DATABASE), False)], True)
         )
-        self.has_leader, self.responses_to_drop = True, 0
+        self.has_leader, self.uptime, self.responses_to_drop = True, 1e-9, 0
 
     @property
     def record(self) -> ReplicaRecord:
@@ -74,7 +75,7 @@ class Agent:
         self.events: list[str] = []
         self.waits: list[str] = []
         context = TwoNodeContext(
-            self.directory, lambda: 1e-9 * self.store.has_leader, lambda _: self.is_overridden,
+            self.directory, lambda: self.store.uptime * self.store.has_leader, lambda _: self.is_overridden,
             lambda _: self.is_automatic, self._request_permit, self._set_standalone, lambda: None,
         )  # fmt: skip
         self.keeper = TwoNodeRecordKeeper(
@@ -156,6 +157,18 @@ async def test_standby_that_was_dropped_without_the_store_is_not_promoted(agents
     with pytest.raises(Refused, match="may be older"):
         await promote_with_leader(n2, n1, n1.store.assign("n2"))
     assert n1.store.record.owner == "n1"
+
+
+@pytest.mark.parametrize(("index", "uptime", "is_answered"), [(0, 60, True), (0, 1, False), (1, 60, False)])
+async def test_only_the_owner_does_without_a_lost_node_in_the_last_node_mode(
+    agents: tuple[Agent, Agent], index: int, uptime: float, is_answered: bool
+) -> None:
+    agent, lost, store = agents[index], agents[1 - index], agents[0].store
+    store.cache.policy = PolicyRecord(TOKENS_MODE, 2, absent="w", pair=frozenset({"n1", "n2"}))
+    store.cache.nodes[lost.name], store.uptime = pb.Node(status={"state": "Lost"}), uptime
+    store.assign(agent.name)
+    await agent.keeper.synchronize(request=True)
+    assert (store.record.owner, store.record.requester) == ("n1", "" if is_answered else agent.name)
 
 
 async def test_assigned_node_learns_of_an_override_that_ended_with_a_reboot(agents: tuple[Agent, Agent]) -> None:

@@ -26,9 +26,14 @@ class ChangingCluster:
     """The groups ``shop`` and, if requested, ``db`` on n1 and n2, each with a client that writes."""
 
     def __init__(
-        self, lab: Lab, *options: str, database: bool = False, before_start: Callable[[Cluster], None] = lambda _: None
+        self,
+        lab: Lab,
+        *options: str,
+        database: bool = False,
+        witness: str | None = None,
+        before_start: Callable[[Cluster], None] = lambda _: None,
     ) -> None:
-        self.lab, self.cluster = lab, Cluster(lab, witness=None, options=options)
+        self.lab, self.cluster = lab, Cluster(lab, witness=witness, options=options)
         before_start(self.cluster)
         self.cluster.start()
         mount_node_disks(self.cluster)

@@ -25,9 +25,10 @@ function QuorumLoss({ cluster }: { cluster: Cluster }) {
   const held = [...cluster.groups.values()].flatMap(({ view }) =>
     view?.heldBy ? [`${view.name} (${view.heldBy})`] : [],
   )
+  const keepsGroups = cluster.view?.policy || cluster.view?.absentVoter || held.length
   return (
     <>
-      <p>{t(cluster.view?.policy || held.length ? 'quorum.holds' : 'quorum.stops')}</p>
+      <p>{t(keepsGroups ? 'quorum.holds' : 'quorum.stops')}</p>
       {held.length > 0 && <p>{t('quorum.serving', { names: held.join(', ') })}</p>}
       <p>
         <b>

@@ -1,3 +1,4 @@
+import { Alert } from '@mantine/core'
 import { useQuery } from '@tanstack/react-query'
 import { lazy, useMemo } from 'react'
 import { Link } from 'wouter'
@@ -64,6 +65,7 @@ export default function ClusterPage({ cluster: id }: { cluster: string }) {
       <LeaderSummary cluster={cluster} />
       <UnfinishedCommands cluster={cluster} />
       {!unreachable && <SitesPanel cluster={cluster} />}
+      {!unreachable && cluster.view?.lastNode && <Alert color="yellow">{cluster.view.lastNode}</Alert>}
       {cluster.view?.policyChange && (
         <Deferred>
           <PolicyChange cluster={cluster} />

@@ -25,9 +25,10 @@ export function chooseCommandNode(cluster: Members, preferred = ''): string {
   return [preferred, cluster.view?.leader ?? ''].find((node) => nodes.includes(node)) ?? nodes[0] ?? ''
 }
 
-/** Return whether the group has a database, whose promotion needs a quorum except under a two-node policy. */
+/** Return whether the group has a database, whose promotion needs a quorum unless the nodes use tokens. */
 export function needsQuorumToStart(cluster: Members, view: GroupView): boolean {
-  return !cluster.view?.policy && view.resources.some(({ kind }) => kind === 'PostgreSQL')
+  const usesTokens = cluster.view?.policy || cluster.view?.absentVoter
+  return !usesTokens && view.resources.some(({ kind }) => kind === 'PostgreSQL')
 }
 
 /** Return the nodes on which a quorum override can start a group. Another site needs a takeover instead. */

@@ -37,6 +37,7 @@ from hasys.reconciler.groups.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.reconciler.replicas.postgresql.major_upgrade import MajorUpgradeSteps
 from hasys.reconciler.replicas.postgresql.patroni_checks import PatroniChecksSupervisor
+from hasys.reconciler.replicas.postgresql.two_node_record_file import record_path
 from hasys.reconciler.replicas.postgresql.two_node_record_keeper import TwoNodeContext, TwoNodeRecordKeeper
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.replicas.sites import find_async_nodes
@@ -232,6 +233,9 @@ class ManagedReplica(ReplicaRecordClient):
         elif not is_needed and self.keeper is not None:
             context.tasks.start_soon(self.keeper.close)
             self.keeper = None
+        elif two_nodes is not None and not is_needed:
+            with suppress(OSError):  # If a crash has left a copy, the next keeper would publish its outdated changes.
+                record_path(two_nodes.data_dir, self._resource).unlink()
 
     def on_policy_change(self) -> None:
         if not self._released.is_set():

@@ -20,6 +20,7 @@ from hasys.conversion.records import replica_record_message, replica_record_of
 from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import Begin, Change, ReplicaRecord, apply_change
 from hasys.model.errors import HasysError, Refused, Unavailable
+from hasys.model.placement_records import NodeState
 from hasys.model.replica_divergence import describe_divergence
 from hasys.model.two_node_replica_record import (
     LocalRecord,
@@ -44,6 +45,8 @@ RETRY_SECONDS = 0.1
 IDLE_SECONDS = 1.0
 """The interval between comparisons of the copy with the object cache, if nothing requests one sooner."""
 STORE_TIMEOUT_SECONDS = 2.0
+PEER_BOOT_SECONDS = 10.0
+"""In the last-node mode, how long a new leader may count a node as lost that is only booting."""
 
 
 class RecordStoreClient(Protocol):
@@ -318,7 +321,23 @@ class TwoNodeRecordKeeper:
         if database is None or database.metadata.uid != self._uid or not self._context.leader_uptime():
             return False
         local, cached = self._local, self._cached_record()
+        if cached.requester == self._node and self._may_answer_alone(cached, self._cache.groups[self._group]):
+            return True
         return local.is_pending or cached != local.record or cached.requester not in ("", self._node)
+
+    def _may_answer_alone(self, record: ReplicaRecord, group: pb.Group) -> bool:
+        """Return whether no other node could answer a request, and none has the right to change the record alone."""
+        others = {entry.name for entry in group.spec.nodes} - {self._node}
+        is_forced_here = record.primary == self._node and not record.line and not record.partner
+        is_free = record.owner in ("", self._node) or is_forced_here
+        return not others or (is_free and all(map(self._cannot_answer, others)))
+
+    def _cannot_answer(self, name: str) -> bool:
+        policy, status = self._cache.policy, self._cache.nodes.get(name, pb.Node()).status
+        is_lost = status.state == NodeState.LOST and self._context.leader_uptime() > PEER_BOOT_SECONDS
+        if policy is not None and policy.absent and (policy.excludes(name) or is_lost):
+            return True
+        return status.fence_confirmed
 
     async def synchronize(self, *, request: bool = False, always_write: bool = False) -> None:
         """Merge the copy with the store's record, and write the result to both. Raise ``HasysError`` on failure.
@@ -355,8 +374,8 @@ class TwoNodeRecordKeeper:
             merged = answer_request(merged, assignment.node)
         if request:
             merged = replace(merged, requester=self._node)
-        if answers and merged.requester and all(entry.name == self._node for entry in group.spec.nodes):
-            merged = answer_request(merged, assignment.node)  # There is no other node that could answer.
+        if answers and merged.requester and self._may_answer_alone(merged, group):
+            merged = answer_request(merged, assignment.node)
         if merged != stored or always_write:
             merged = replace(merged, generation=max(stored.generation, local.record.generation) + 1)
             if merged.owner != self._node and self._node in (local.record.owner, stored.owner):
