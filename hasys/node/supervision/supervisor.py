@@ -290,7 +290,10 @@ class Supervisor:
             return
         for child in self._children:
             if not child.is_running and now >= child.start_at:
-                self._log(f"{child.role.name}: {child.start(now)}")
+                try:
+                    self._log(f"{child.role.name}: {child.start(now)}")
+                except OSError as e:  # The disk with the program may have failed, and the guard must continue.
+                    self._log(f"{child.role.name}: cannot start: {e}; retrying in {child.on_exit(now):g} s")
 
     def _reap_and_schedule_restarts(self, now: float) -> None:
         """Reap all exited processes and schedule restarts.

@@ -5,6 +5,7 @@ The tests use real child processes (``tiny_child.py``) and do not sleep.
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import select
@@ -20,6 +21,7 @@ import pytest
 
 from hasys.lab.shell import until
 from hasys.linux import syscalls
+from hasys.node.supervision import supervisor
 from hasys.node.supervision.sd_notify_listener import WATCHDOG_SECONDS, NotifyListener
 from hasys.util.role_lock import AlreadyRunning, ProcessIdentity, RoleLock
 from tests.support.messages import has_message
@@ -356,3 +358,15 @@ def test_role_lock_names_its_holder_and_is_released_when_holder_dies(tmp_path: P
         assert lock.holder() is None
     lock.acquire()
     assert lock.holder() == ProcessIdentity.of_live_process(os.getpid())
+
+
+def test_program_that_cannot_be_executed_is_retried(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    role = supervisor.RoleSpec("store", [str(tmp_path / "missing")])
+    running = supervisor.Supervisor(supervisor.SupervisorConfig([role], tmp_path))
+    child = supervisor._Child(role, tmp_path, running._terminal, running._config.log)
+    running._children = [child]
+    with running._wakeup_reader, running._wakeup_writer, contextlib.closing(child.listener):
+        for _ in range(2):
+            running._start_due_children(1.0)
+    assert child.start_at == 1.2
+    assert "store: cannot start" in capfd.readouterr().err
