@@ -292,6 +292,7 @@ nav:
           - development/decisions/0071-promotable-resources.md
           - development/decisions/0072-placement-rules-and-fencing-levels.md
           - development/decisions/0073-adoption-from-patroni.md
+          - development/decisions/0074-stepping-aside.md
           - development/decisions/0075-freezing.md
   - 한국어:
       - ko/README.md

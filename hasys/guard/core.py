@@ -33,6 +33,7 @@ from hasys.guard.protocol import Plan, StoreEndpoint
 from hasys.guard.quorum_override import OverrideManager
 from hasys.guard.state import GuardState
 from hasys.guard.state_file import PersistentState, StoredPlan
+from hasys.guard.step_aside import StepAside
 from hasys.guard.store_reachability_probe import StoreProber
 from hasys.guard.two_node_takeover import TwoNodeTakeover
 from hasys.guard.watchdog import WatchdogCallbacks
@@ -44,7 +45,7 @@ from hasys.lease.frozen_groups import FreezeScope
 from hasys.lease.group_hold_rules import MAJORITY
 from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardHealth, LeaderHint, decode, encode
 from hasys.model import cluster_level, compat
-from hasys.model.coded_messages import join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.network_faults import InterfaceFault
 from hasys.model.virtual_mac import egress_hook_message
@@ -77,6 +78,7 @@ class Guard:
         self._freezer = Freezer(deps, self.state, self._block_groups)
         holder.get_freeze_scope = self._get_freeze_scope
         self.store_prober = StoreProber(deps, self.state)
+        self.step_aside = StepAside(deps)
         self.tokens: TokenStore | None = None
         self._create_policy_components()
         self._is_loading_policy, self._policy_error = False, ""
@@ -122,6 +124,8 @@ class Guard:
         self._reconcile_filters_periodically()
         self._ping_agent()
         self.store_prober.start()
+        if self.deps.disk_probe is not None:
+            self.deps.disk_probe.start()
         self._start_takeover_policy()
 
     def now(self) -> float:
@@ -451,20 +455,28 @@ class Guard:
         # The agent had no ping to answer while this process was stalled.
         self.agent_seen_at = min(self.now(), self.agent_seen_at + max(0.0, self.now() - self._ping_due_at))
         self._ping_due_at = self.now() + PING_INTERVAL_SECONDS
-        self._node_problem = self.deps.node_problem()
+        disk_error = self.deps.disk_probe.error if self.deps.disk_probe else ""
+        self._node_problem = concat(DISK_FAILURE_PREFIX, disk_error) if disk_error else self.deps.node_problem()
         self.apply(self.filters.buckets.open_all_buckets_if_alone(self.now(), self.takeover.owns_whole_farm))
         unresponsive_for = self.now() - self.agent_seen_at
-        if unresponsive_for > self.deps.agent_grace and self.persistent_state.held and not self._is_agent_restarting():
-            self.apply(
-                self.deps.holder.revoke_all_groups(
-                    msg(
-                        "guard.agent_unresponsive",
-                        "the agent has not responded for {seconds:.1f} s",
-                        seconds=unresponsive_for,
-                    )
-                )
+        agent_error = ""
+        if unresponsive_for > self.deps.agent_grace and not self._is_agent_restarting():
+            agent_error = msg(
+                "guard.agent_unresponsive", "the agent has not responded for {seconds:.1f} s", seconds=unresponsive_for
             )
+        self._step_aside_if_broken(agent_error)
+        if agent_error and self.persistent_state.held:
+            self.apply(self.deps.holder.revoke_all_groups(agent_error))
         self.deps.loop.call_at(self._ping_due_at, self._ping_agent)
+
+    def _step_aside_if_broken(self, agent_error: str) -> None:
+        self.step_aside.assess(agent_error, self._node_problem)
+        if (tiebreaker := self.takeover.tiebreaker) is None:
+            self.apply(
+                self.step_aside.fence_replaced_groups(self.takeover.peer_seen_at, self._node_problem, self.now())
+            )
+        elif self.persistent_state.level >= cluster_level.STEP_ASIDE:
+            self.apply(self.step_aside.yield_groups(tiebreaker, self.now()))
 
     def _is_agent_restarting(self) -> bool:
         announced_at = self.deps.agent_restart_announced_at()
@@ -603,6 +615,10 @@ class Guard:
             return farm_epoch
         if self.gateway is not None and not by_policy:
             self.gateway.check_override(group)
+            if self.gateway.rights.awaits_exclusion(group, self.now()):
+                self.gateway.rights.confirm_peer_off(group)
+                self.deps.log(f"continuing {group} without the peer: {cause}")
+                return self.deps.holder.held_groups()[group].epoch
         epoch = self.overrides.start(group, epoch, cause, self.now(), by_policy=by_policy)
         self._fence_if_frozen(group, cause)
         self.tick()

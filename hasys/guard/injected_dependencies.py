@@ -11,12 +11,14 @@ from hasys.config import NodeConfig
 from hasys.guard.address_filter import AddressFilter
 from hasys.guard.arbiter_disk import ArbiterWorker
 from hasys.guard.clone_detection import AddressProber
+from hasys.guard.disk_probe import DiskProbe
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.farm.packet_filter_base import FarmFilter
 from hasys.guard.fence import LinuxMachine
 from hasys.guard.fence_plan_entries import Address
 from hasys.guard.gateway import GatewayDependencies
 from hasys.guard.lease_sockets import LeaseSockets
+from hasys.guard.service_report import ServiceReport
 from hasys.guard.state_file import StateFile
 from hasys.guard.watchdog import WatchdogManager
 from hasys.guard.worker_thread import FileWriter
@@ -104,6 +106,10 @@ class GuardDependencies:
     """Saves the end of the lease for the next guard of this boot."""
     node_problem: Callable[[], str] = lambda: ""
     """Returns any problem of this node that does not affect the guard. Keep-alives report it."""
+    disk_probe: DiskProbe | None = None
+    read_service_report: Callable[[], ServiceReport] = ServiceReport
+    kill_store: Callable[[], None] = lambda: None
+    """Kills this node's store, which its supervisor then restarts."""
     agent_restart_announced_at: Callable[[], float] = lambda: -math.inf
     """Returns when a restart of the agent was last announced (:mod:`hasys.guard.agent_restart`)."""
     log: Callable[[str], None] = lambda line: None

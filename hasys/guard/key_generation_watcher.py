@@ -6,6 +6,7 @@ docs/development/decisions/0050-replacing-a-lost-peer.md.
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 from pathlib import Path
 
@@ -32,7 +33,7 @@ class KeyGenerationWatcher:
         """Check now, and then periodically."""
         with suppress(ConfigRefused):  # The next check tries again.
             self._apply(read_key_generation(self._config.certificate))
-        if self._config.replaced_marker.exists():
+        if os.path.exists(self._config.replaced_marker):  # Path.exists raises an error on a failed disk.
             self._retire()
         self._guard.deps.loop.call_at(self._guard.now() + CHECK_INTERVAL_SECONDS, self.start)
 
@@ -45,7 +46,7 @@ class KeyGenerationWatcher:
             replacement = Replacement.read(self._config)
             if replacement is not None and replacement.peer.name == deps.gateway.rights.peer_name:
                 deps.gateway.link.set_peer(replacement.peer)
-        if deps.holder.claim_table.is_superseded and not self._config.replaced_marker.exists():
+        if deps.holder.claim_table.is_superseded and not os.path.exists(self._config.replaced_marker):
             with suppress(OSError):  # This node takes no lock in any case.
                 replace_file(self._config.replaced_marker, b"")
 

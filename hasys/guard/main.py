@@ -22,6 +22,7 @@ from hasys.config import NodeConfig
 from hasys.guard import (
     agent_restart,
     crash_log,
+    disk_probe,
     emergency_reset,
     filtered_address_list_file,
     output_filter,
@@ -44,6 +45,7 @@ from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.nft_elements import INET, NftElements
 from hasys.guard.policy_source import NodePolicySource, nonce
 from hasys.guard.request_handler import AgentChannel, RequestHandler
+from hasys.guard.service_report import ServiceReport
 from hasys.guard.socket_server import SocketServer
 from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.guard.watchdog import WatchdogManager, load_driver
@@ -59,6 +61,7 @@ from hasys.model.errors import Refused
 from hasys.model.log_format import LogSource, escape_to_one_line, format_json_line
 from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
 from hasys.util.files import ensure_private_directory
+from hasys.util.role_lock import RoleLock
 
 GC_INTERVAL_SECONDS = 60.0
 """The interval between garbage collections, which are otherwise disabled.
@@ -185,6 +188,9 @@ class GuardProcess:
             node_problem=lambda: (
                 read_problem_file(config.store_error_file) or _describe_clock_problem(config.certificate)
             ),
+            disk_probe=disk_probe.create(config.data_dir, config.run_dir, self.loop),
+            read_service_report=lambda: ServiceReport.read(config.run_dir),
+            kill_store=self._kill_store,
             reset_machine=emergency_reset.reset_machine
             if config.last_resort and has_capability(emergency_reset.CAP_SYS_BOOT)
             else None,
@@ -197,6 +203,12 @@ class GuardProcess:
         )
         source.provide(deps, config)
         return deps
+
+    def _kill_store(self) -> None:
+        with suppress(OSError):
+            if store := RoleLock(self.config.run_dir, "store").recorded_holder():
+                os.kill(store.pid, signal.SIGKILL)
+                self.guard.deps.log("killed the store, which cannot record a failover because its disk hangs")
 
     def run(self) -> None:
         """Serve until SIGTERM or SIGINT arrives."""

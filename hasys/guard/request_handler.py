@@ -227,6 +227,12 @@ class RequestHandler:
             "tokens": dict(guard.persistent_state.tokens),
             **({"arbiter": guard.arbiter.to_json()} if guard.arbiter is not None else {}),
             **({"gateway": guard.gateway.to_json()} if guard.gateway is not None else {}),
+            "fault": guard.step_aside.fault.describe(parts.node),
+            "peer_fault": guard.takeover.describe_peer_fault(now),
+            "yielded": {
+                group: guard.step_aside.causes.get(group) or guard.step_aside.fault.describe(parts.node)
+                for group in (guard.takeover.tiebreaker.yields.begun() if guard.takeover.tiebreaker else ())
+            },
             "watchdog": parts.watchdog.name,
             "watchdog_missing": parts.watchdog.error,
             "lag_ms": round(parts.loop.lag.max_recent_lag * 1000, 3),

@@ -1,0 +1,120 @@
+"""Decide when a broken Active of a pair yields its groups without a leader (docs/development/decisions/0074)."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Mapping, Set
+
+from hasys.config import ALONE_ALLOWED
+from hasys.guard.injected_dependencies import GuardDependencies
+from hasys.guard.service_report import ServiceReport
+from hasys.lease.arbiter_locks import ArbiterLocks
+from hasys.lease.gateway_rights import GatewayRights
+from hasys.lease.holder_actions import Effect
+from hasys.lease.wire import DISK_FAILURE_PREFIX
+from hasys.model.coded_messages import msg
+from hasys.model.node_fault import NodeFault
+
+_NO_SPACE = os.strerror(errno.ENOSPC)
+LEADERLESS_TTLS, LEADERLESS_SECONDS = 2, 3.0
+"""A node yields only if no leader has answered for both of these times, because a leader moves groups gracefully."""
+PATIENCE_TTLS = 10
+"""The time after which a node withdraws a yield on which its peer has not acted, and tries the group again."""
+
+
+class StepAside:
+    """Finds the groups that this node cannot serve, and yields those that its peer can. Runs in the guard's thread."""
+
+    def __init__(self, deps: GuardDependencies) -> None:
+        self.fault = NodeFault.NONE
+        self.causes: Mapping[str, str] = {}
+        """Why this node cannot serve each group. A cause outlasts the fence of its group."""
+        self._deps, self._report = deps, ServiceReport()
+        self._started_at = deps.clock()
+        self._ignored_since: Mapping[str, float] = {}
+
+    def assess(self, agent_error: str, store_error: str) -> None:
+        """Update the fault and the causes. Call this before a group is fenced for one of them."""
+        deps, holder = self._deps, self._deps.holder
+        self._report = deps.read_service_report() if holder.policy else ServiceReport()
+        disk_error = deps.disk_probe.error if deps.disk_probe else ""
+        held = holder.held_groups()
+        self.causes = {
+            group: cause
+            for group in holder.tokens().keys() - holder.overrides().keys() - self._report.stopped
+            if (
+                cause := (disk_error or agent_error or self._report.failures.get(group))
+                if group in held
+                else self.causes.get(group)
+            )
+        }
+        symptoms = {
+            NodeFault.DISK: bool(disk_error),
+            NodeFault.AGENT: bool(agent_error),
+            NodeFault.DISK_FULL: store_error.startswith(DISK_FAILURE_PREFIX) and _NO_SPACE in store_error,
+            NodeFault.SERVICE: bool(self.causes),
+            NodeFault.STORE: bool(store_error),
+        }
+        self.fault = next((fault for fault, is_present in symptoms.items() if is_present), NodeFault.NONE)
+
+    def yield_groups(self, policy: GatewayRights | ArbiterLocks, now: float) -> list[Effect]:
+        """Announce this node's condition, and fence the broken groups that the peer accepts."""
+        yields = policy.yields
+        yields.fault, yields.broken, yields.ready = self.fault, self.causes.keys(), self._report.ready
+        if isinstance(policy, GatewayRights):
+            policy.unreplicated = self._report.unreplicated
+        self._withdraw_ignored_yields(policy, now)
+        settled = yields.begun() | policy.interrupted
+        movable = {
+            member: cause
+            for group, cause in self.causes.items()
+            if group not in settled and all(policy.can_yield(member, now) for member in self._family(group))
+            for member in self._family(group)
+        }
+        if self._is_leaderless(now):
+            return [effect for group, cause in movable.items() for effect in yields.begin(group, _describe(cause))]
+        if movable and self._deps.disk_probe is not None and self._deps.disk_probe.is_hung:
+            # The store still answers heartbeats, so the pair has a leader that can commit no move.
+            self._deps.kill_store()
+        return []
+
+    def _withdraw_ignored_yields(self, policy: GatewayRights | ArbiterLocks, now: float) -> None:
+        can_retry = self._is_leaderless(now) and not self.fault.prevents_takeover
+        self._ignored_since = {
+            group: self._ignored_since.get(group, now)
+            for group in policy.yields.completed()
+            if can_retry and policy.is_yield_ignored(group, now)
+        }
+        for group, since in self._ignored_since.items():
+            if now - since >= PATIENCE_TTLS * self._deps.holder.ttl:
+                policy.yields.end(group)
+                policy.interrupted.add(group)
+
+    def fence_replaced_groups(self, peer_seen_at: float, store_error: str, now: float) -> list[Effect]:
+        """Under ``alone-allowed``, fence the failed groups that the peer takes over because this node's store is down.
+
+        Their addresses would otherwise keep attracting clients.
+        """
+        holder = self._deps.holder
+        is_store_down = self.fault is NodeFault.DISK or store_error.startswith(DISK_FAILURE_PREFIX)
+        is_peer_alive = now - peer_seen_at < LEADERLESS_TTLS * holder.ttl
+        if holder.policy != ALONE_ALLOWED or not (is_store_down and is_peer_alive and self._is_leaderless(now)):
+            return []
+        failed = self.causes.keys() & self._report.failures.keys()
+        return [effect for group in failed for effect in holder.revoke_group(group, _describe(self.causes[group]))]
+
+    def _family(self, group: str) -> Set[str]:
+        """Return the groups that must move if this one does. If the whole node is broken, each moves that can."""
+        if self.fault in (NodeFault.DISK, NodeFault.AGENT):
+            return {group}
+        running = self._deps.holder.held_groups().keys() - self._report.stopped
+        return {group} | running.intersection(self._report.companions.get(group, ()))
+
+    def _is_leaderless(self, now: float) -> bool:
+        holder = self._deps.holder
+        return now - max(holder.answered_at, self._started_at) >= max(LEADERLESS_SECONDS, LEADERLESS_TTLS * holder.ttl)
+
+
+def _describe(cause: str) -> str:
+    return msg("guard.stepping_aside", "this node steps aside for its peer: {cause}", cause=cause)

@@ -1,0 +1,113 @@
+"""Test when the guard of a pair yields its groups, with a scripted peer."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+import pytest
+
+from hasys.guard.disk_probe import DiskProbe
+from hasys.guard.service_report import ServiceReport
+from hasys.guard.worker_thread import WriteRejected
+from hasys.lease.gateway_wire import ACCEPTED, YIELDED, GroupState
+from hasys.model.cluster_level import STEP_ASIDE
+from hasys.model.node_fault import NodeFault
+from tests.support.guard.gateway_pair import Pair
+
+FAILED_WEB = {"web": "app: exited"}
+
+
+class BreakablePair(Pair):
+    """The peer accepts ``web``. ``disk_errno`` is the result of each probe, or None if the disk hangs."""
+
+    def __init__(self):
+        super().__init__()
+        self.set_level(STEP_ASIDE)
+        self.peer_groups = {"web": ACCEPTED}
+        self.disk_errno, self.report, self.is_store_killed = 0, ServiceReport(), False
+        deps = self.guard.deps
+        deps.read_service_report, deps.kill_store = lambda: self.report, lambda: setattr(self, "is_store_killed", True)
+        deps.disk_probe = DiskProbe(
+            Path("/data"), self.loop, lambda done: self.disk_errno is None or done(self.disk_errno)
+        )
+        deps.disk_probe.start()
+
+    def yielded_after(self, seconds):
+        self.advance_without_leader(seconds)
+        return [group for group in ("web", "db") if self.last_heartbeat.state_of(group) == YIELDED]
+
+
+@pytest.fixture
+def pair():
+    return BreakablePair()
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.EROFS])
+def test_failed_disk_yields_only_the_accepted_group(pair, code):
+    pair.disk_errno = code
+    assert pair.yielded_after(8) == ["web"]
+    assert pair.holder.held_groups().keys() == {"db"}
+    assert pair.last_heartbeat.fault is NodeFault.DISK
+    assert pair.guard.health().disk_failed
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, None])
+def test_full_or_hung_disk_alone_stops_nothing(pair, code):
+    pair.disk_errno = code
+    assert pair.yielded_after(18) == []
+    assert "web" in pair.holder.held_groups()
+
+
+def test_nothing_is_announced_to_an_older_peer(pair):
+    pair.set_level(STEP_ASIDE - 1)
+    pair.disk_errno = errno.EIO
+    assert (pair.yielded_after(8), pair.last_heartbeat.fault) == ([], NodeFault.NONE)
+
+
+@pytest.mark.parametrize(("error", "yielded"), [(WriteRejected, ["web"]), (OSError, [])])
+def test_attempt_to_continue_alone_prevents_a_yield_only_if_its_record_may_exist(pair, error, yielded):
+    pair.disk_errno, pair.records_file.error = errno.EIO, error(errno.EIO, "Input/output error")
+    pair.advance_without_leader(1.5)
+    for _ in range(16):
+        assert not pair.gateway.set_standalone("web", True)
+        pair.advance_without_leader(0.5)
+    assert pair.yielded_after(0.5) == yielded
+
+
+@pytest.mark.parametrize(
+    ("report", "yielded"),
+    [
+        (ServiceReport(FAILED_WEB), ["web"]),
+        (ServiceReport(FAILED_WEB, {"web": frozenset({"db"})}), []),
+        (ServiceReport(FAILED_WEB, stopped=frozenset({"web"})), []),
+    ],
+)
+def test_failed_group_moves_unless_it_is_stopped_or_its_companion_cannot(pair, tmp_path, report, yielded):
+    report.write(tmp_path)
+    pair.report = ServiceReport.read(tmp_path)
+    assert pair.yielded_after(5) == yielded
+
+
+@pytest.mark.parametrize("is_hung", [False, True])
+def test_leader_decides_unless_the_disk_of_the_store_hangs(pair, is_hung):
+    pair.report, pair.disk_errno = ServiceReport(FAILED_WEB), None if is_hung else 0
+    pair.advance(17, web=(1, 1), db=(1, 1))
+    assert ("web" in pair.holder.held_groups(), pair.is_store_killed) == (True, is_hung)
+
+
+def test_group_that_was_fenced_for_a_dead_agent_is_yielded_when_the_peer_accepts_it(pair):
+    pair.peer_groups = {"web": GroupState.WANTED}
+    pair.loop.advance(pair.guard.deps.agent_grace + 2)
+    assert not pair.holder.held_groups()
+    pair.peer_groups = {"web": ACCEPTED}
+    assert pair.yielded_after(2) == ["web"]
+
+
+@pytest.mark.parametrize("is_taken", [False, True])
+def test_group_starts_here_again_only_if_the_peer_ignores_the_yield(pair, is_taken):
+    pair.report = ServiceReport(FAILED_WEB)
+    assert pair.yielded_after(5) == ["web"]
+    pair.peer_groups = {"web": GroupState.RETAINED | GroupState.RECORD} if is_taken else {}
+    pair.advance_without_leader(15)
+    assert ("web" in pair.holder.held_groups()) != is_taken
