@@ -326,7 +326,7 @@ def _consequences_of_stop(situation: Situation) -> list[str]:
     if status.cluster.quorum and 2 * remaining <= len(voters):
         lines.append(
             msg("menu.stop_loses_quorum_two_nodes", "The other node continues without a majority.")
-            if status.cluster.policy
+            if status.cluster.policy or status.cluster.absent_voter
             else msg("menu.stop_loses_quorum", "WARNING: the cluster loses its majority, so ALL groups stop.")
         )
     return lines
