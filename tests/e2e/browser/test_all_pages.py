@@ -45,6 +45,9 @@ def cluster() -> Iterator[Cluster]:
         demo = Cluster(lab)
         demo.start()
         demo.wait_ready()
+        # Otherwise the state without a quorum would depend on how long the visits of the previous state took.
+        name = demo.status()["cluster"]["name"]
+        demo.apply(f"apiVersion: hasys/v1\nkind: Cluster\nmetadata: {{name: {name}}}\nspec: {{lastNode: Stop}}\n")
         replicated_directory.mount_node_disks(demo)
         lab.record.data.chmod(0o711)  # The database user must reach its data directory.
         for name in demo.nodes:
