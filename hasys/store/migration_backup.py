@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from contextlib import closing
 
 from google.protobuf.message import DecodeError
 
@@ -57,6 +58,18 @@ def read_local_state(config: NodeConfig) -> Backup:
     state = store_pb2.Snapshot.FromString(machine.snapshot())
     state.index = max(state.index, journal.last_index)
     return build_backup(config, config.name, journal.term, members.current.generation, state)
+
+
+def back_up_running_log(config: NodeConfig) -> Backup | None:
+    """Return an ordinary backup of this member's log, or None if it has none. Raises ``Refused`` or ``OSError``."""
+    if config.etcd is not None or not config.data_dir.is_dir():
+        return None
+    with closing(LogDirectory(config.data_dir)) as directory:
+        machine, journal, members = replay_log(directory, config)
+    if machine.cluster() is None or not journal.voting:
+        return None
+    state = store_pb2.Snapshot.FromString(machine.snapshot())
+    return build_backup(config, "", journal.term, members.current.generation, state)
 
 
 def select_newest(backups: Sequence[Backup]) -> Backup:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -12,7 +13,7 @@ from hasys.cli import cluster_connection
 from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.output_translation import echo, warn
 from hasys.model.coded_messages import join_texts, msg
-from hasys.model.errors import Refused
+from hasys.model.errors import HasysError, NoMajority, Refused
 from hasys.node.recovery.backup_encryption import encrypt, read_passphrase
 from hasys.node.recovery.backup_keys import KeyCollection, collect_keys
 from hasys.util.files import replace_file
@@ -32,7 +33,12 @@ def backup(file: Path, no_keys: bool, passphrase_file: Path | None) -> None:
     services. Anyone who can read it can administer the cluster, so keep it in a safe place.
     """
     passphrase = passphrase_file and read_passphrase(passphrase_file)
-    header, data = asyncio.run(_download_backup())
+    try:
+        header, data = asyncio.run(_download_backup())
+    except NoMajority:
+        if (local := _read_local_log()) is None:
+            raise
+        header, data = local
     from hasys.store.backup_restore import Backup, encode_backup
 
     keys = KeyCollection() if no_keys else collect_keys(current_cluster_dir(), header.cluster_id)
@@ -90,6 +96,26 @@ async def _download_backup() -> tuple[BackupHeader, bytes]:
     if len(data) != header.size or hashlib.sha256(data).digest() != digest:
         raise Refused(msg("cli_backup.incomplete", "the downloaded backup is incomplete or corrupt; try again"))
     return header, bytes(data)
+
+
+def _read_local_log() -> tuple[BackupHeader, bytes] | None:
+    """Return a backup of the log on this machine, or None if there is no usable one."""
+    from hasys.node.membership.machine_verification import load_local_members
+    from hasys.store.migration_backup import back_up_running_log
+
+    with suppress(HasysError, OSError):
+        members = load_local_members(current_cluster_dir().glob("*/node.yaml"))
+        if backups := [backup for config in members if (backup := back_up_running_log(config))]:
+            newest = max(backups, key=lambda backup: (backup.header.term, backup.header.resource_version))
+            warn(
+                msg(
+                    "cli_backup.from_local_log",
+                    "warning: there is no majority, so this is the state that this machine knows; it lacks any change "
+                    "that other members have made without it",
+                )
+            )
+            return newest.header, newest.data
+    return None
 
 
 def _write_file(file: Path, content: bytes) -> None:
