@@ -10,7 +10,8 @@ import click
 from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
 from hasys.cli.cluster_context_selection import context_path, require_context_path
 from hasys.model.coded_messages import concat
-from hasys.model.errors import Unreached
+from hasys.model.errors import NoMajority, Unreached
+from hasys.portable import IS_WINDOWS
 from hasys.util import grpc_event_loop
 
 if TYPE_CHECKING:
@@ -49,6 +50,30 @@ def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]
 
         cause = diagnose_unreachable(load_context(context_path()))
         raise Unreached(concat(error, ": ", cause) if cause else str(error)) from None
+
+
+def run_even_alone(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]) -> _Result:
+    """Like :func:`run_with_client`, but without a majority, run ``task`` again with this machine's agent.
+
+    Use it for a task that changes no object. See :mod:`hasys.node.recovery.local_client`.
+    """
+    try:
+        return run_with_client(task)
+    except (NoMajority, Unreached) as refusal:
+        if IS_WINDOWS:
+            raise
+        return grpc_event_loop.run(_run_with_agent(task, refusal))
+
+
+async def _run_with_agent(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]], refusal: Exception) -> _Result:
+    from hasys.api.client import load_context
+    from hasys.node.recovery.local_client import LocalClient, find_holding_agent
+
+    context = load_context(context_path())
+    if (state := await find_holding_agent(context)) is None:
+        raise refusal
+    async with LocalClient(context, state, refusal) as agent:
+        return await task(agent)
 
 
 class DurationParam(click.ParamType[float]):

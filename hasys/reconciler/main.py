@@ -39,6 +39,7 @@ from hasys.reconciler.cluster.store_client import StoreClient, WatchBatch, merge
 from hasys.reconciler.components import Components
 from hasys.reconciler.drills.coordinator import DrillCoordinator
 from hasys.reconciler.drills.scheduler import DrillScheduler
+from hasys.reconciler.groups.local_stops import LocalStops
 from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
 from hasys.reconciler.groups.role_follower import RoleFollower
@@ -47,6 +48,7 @@ from hasys.reconciler.host import boot_hook
 from hasys.reconciler.host.adoption_steps import AdoptionSteps
 from hasys.reconciler.host.boot_hook import run_common_start
 from hasys.reconciler.host.delegated_operations import CommandExecutor
+from hasys.reconciler.host.local_operations import LocalOperations
 from hasys.reconciler.host.package_upgrades import PackageUpgrade
 from hasys.reconciler.host.post_failover_reboot import RebootHandler
 from hasys.reconciler.host.process_restarter import ProcessRestarter
@@ -137,6 +139,7 @@ class Agent(Components):
         self._connection_holds = ConnectionHolds(HoldFilter(hold_table_name(config.instance)).apply, read_activity)
         self._adoptions = AdoptionSteps(node, cache, config.data_dir, self._get_handover_outcome, store.report_adoption)
         self.context = self._create_node_context()
+        self._local_stops = LocalStops(config.data_dir / "stopped", self.context, store, self.queue.wake_all)
 
     def _create_node_context(self) -> NodeContext:
         shared = self.records, self.outputs, self.mounts
@@ -191,6 +194,9 @@ class Agent(Components):
             get_level=lambda: self.cache.level,
             get_fencings=self.cache.fencings.values,
         )
+        socket = self.config.run_dir / group_state_files.AGENT_SOCKET
+        local = LocalOperations(socket, self.context, self.groups, self._local_stops, executor.execute_without_store)
+        self.start(local, self._local_stops)
         await executor.run(self.store.watch_operations())
 
     async def _run_drill(self, groups: Sequence[str], timeout: float, from_backup: bool) -> pb.DrillReport:

@@ -233,12 +233,12 @@ class ReconfigurableEngine(ConsensusEngine, Protocol):
 
 
 def site_recovery_hint(engine: ConsensusEngine, config: NodeConfig) -> str:
-    """Return advice to append to a "no leader" message if another site has the majority of the votes, or ""."""
+    """Return advice to append to a "no leader" message, or "" if this member cannot end that state."""
     members, voters = engine.members() or config.members, engine.status().voters
     remote_sites = [member.site for member in members if member.name in voters and member.site != config.me.site]
     largest = max(map(remote_sites.count, remote_sites), default=0)
-    return (
-        msg("consensus.site_recover_advice", "; if the other site is lost, run 'hasys site recover'")
-        if 2 * largest > len(voters)
-        else ""
-    )
+    if 2 * largest > len(voters):
+        return msg("consensus.site_recover_advice", "; if the other site is lost, run 'hasys site recover'")
+    if config.etcd is not None or not config.me.runs_groups or not engine.status().term:
+        return ""
+    return msg("consensus.recover_advice", "; if the others are off, run 'hasys recover' on {node}", node=config.name)

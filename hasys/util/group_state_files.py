@@ -17,6 +17,8 @@ from hasys.util.files import PUBLIC_MODE, replace_file
 
 log = logging.getLogger(__name__)
 _DIRECTORY = "group-states"
+AGENT_SOCKET = "agent.sock"
+"""The socket in the run directory on which the agent gives root the details, and accepts operations."""
 
 
 class GroupState(StrEnum):

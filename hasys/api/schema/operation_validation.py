@@ -41,6 +41,8 @@ _TYPE_SPECIFIC_FIELDS: Mapping[
     "cancels": (pb.OperationSpec.Cancel,),
 }
 MAINTENANCE_TYPES = (pb.OperationSpec.StartMaintenance, pb.OperationSpec.EndMaintenance)
+LOCAL_TYPES = (pb.OperationSpec.Retry, pb.OperationSpec.Start, pb.OperationSpec.Stop, pb.OperationSpec.Restart)
+"""The operations that a node without a majority carries out for a group that it holds."""
 _PROCESSES = ("store", "guard", "agent")
 
 

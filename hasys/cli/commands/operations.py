@@ -12,10 +12,11 @@ import click
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCE_KINDS
+from hasys.api.schema.operation_validation import LOCAL_TYPES
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration, format_elapsed, nanoseconds
 from hasys.api.schema.unfinished_commands import NAME_PREFIX
-from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client, timeout_option
+from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_even_alone, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import CommandFunction, context_option
 from hasys.cli.difference_warnings import confirm_planned_move, differences_yes_option
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
@@ -439,7 +440,8 @@ def _execute(spec: pb.OperationSpec, timeout: float) -> None:
 
             print_dry_run(spec, describe_operation(spec))
             return
-        operation = run_with_client(lambda cluster: run_operation(cluster, spec, timeout, print_operation_progress))
+        run = run_even_alone if spec.type in LOCAL_TYPES else run_with_client
+        operation = run(lambda cluster: run_operation(cluster, spec, timeout, print_operation_progress))
         print_message(format_outcome(spec, operation))
 
 

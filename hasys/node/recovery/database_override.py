@@ -23,7 +23,7 @@ def check_can_be_promoted(config: NodeConfig, group: str) -> None:
             msg(
                 "local_override.database_needs_majority",
                 "{group} has a replicated PostgreSQL database, which cannot be promoted without a majority; "
-                "start another member, or see 'hasys docs quorum-loss'",
+                "start another member, or run 'hasys recover'",
                 group=group,
             )
         )

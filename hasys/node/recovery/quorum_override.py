@@ -23,6 +23,7 @@ from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.farm_names import farm_of, instance_name, is_instance
 from hasys.node.recovery import database_override
+from hasys.node.recovery.local_client import read_agent_state
 from hasys.reconciler.cluster import persistent_object_cache
 from hasys.util import group_state_files
 from hasys.v1 import api_pb2 as api
@@ -116,6 +117,8 @@ async def merge_local_guard_status(status: api.StatusResponse, only: str = "") -
         failed = (
             permitted_groups & group_state_files.read(socket_path.parent, group_state_files.GroupState.FAILED).keys()
         )
+        if agent := await read_agent_state(socket_path.with_name(group_state_files.AGENT_SOCKET)):
+            agent.add_groups(status, only)
         if not only and (gateway := guard_status.get("gateway")):
             # A store that has booted alone may know no groups, yet the operator must learn why they do not start.
             waiting = {name for name in (*guard_status["tokens"], *gateway["standby"]) if not is_instance(name)}
@@ -177,6 +180,8 @@ async def merge_local_guard_status(status: api.StatusResponse, only: str = "") -
                 set_prose(group, reason=reason)
             elif wait := _explain_gateway_wait(node.name, group.name, guard_status):
                 set_prose(group, reason=join_texts("; ", filter(None, (wait, get_prose(group, "reason")))))
+        if agent is not None:
+            agent.describe_held_groups(status)
 
 
 def _explain_gateway_wait(node: str, group: str, guard_status: Mapping[str, Any]) -> str:

@@ -87,6 +87,10 @@ class Reporter(ChangeSender):
         self._pending_replicas[ref] = status
         self.schedule_send()
 
+    def get_unsent_replica_status(self, ref: Ref) -> pb.CopyStatus | None:
+        """Return the status of a replica if the store has not accepted it yet."""
+        return self._pending_replicas.get(ref)
+
     def force_resend(self, ref: Ref) -> None:
         """Send the resource's next status even if it is unchanged, because a new attempt needs a fresh report."""
         self._last_reported[ref] = pb.ResourceStatus()

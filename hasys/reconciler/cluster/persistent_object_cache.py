@@ -87,6 +87,8 @@ class DiskCache(ChangeSender):
 
     def _serialize(self) -> bytes:
         listing = api_pb2.ListResponse()
+        # The level decides what a replica reports and supports, also after a boot without a store.
+        listing.objects.add().cluster.status.level = self._cache.level
         for node in self._cache.nodes.values():
             listing.objects.append(kinds.wrap(node))
         for fencing in self._cache.fencings.values():  # Keep only the wait time, never the fence agent's password.

@@ -151,6 +151,10 @@ class StoreClient:
         """Read a group from the store, bypassing the cache. Raises ``HasysError``."""
         return (await self._client.get("Group", name)).group
 
+    async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
+        """Request an operation for this node. Raises ``HasysError``."""
+        return await self._client.create_operation(spec)
+
     async def change_copies(self, request: api_pb2.ChangeCopiesRequest) -> pb.Copies:
         """Request a change to the set of database replicas that may take over. Raises ``HasysError``."""
         return await self._client.change_copies(request)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import field
 
 from anyio.abc import TaskGroup
 
@@ -39,5 +40,7 @@ class NodeContext:
     get_supervision: Callable[[str], Supervision] = lambda group: Supervision.NORMAL
     connection_holds: ConnectionHolds | None = None
     has_leader: Callable[[], bool] = lambda: True
+    local_stops: set[str] = field(default_factory=set)
+    """The groups and farms that were stopped without a leader. See :mod:`hasys.reconciler.groups.local_stops`."""
     record_state: Callable[[str, GroupState], bool] = lambda group, state: True
     """Records a group's state for ``hasys status`` to read without quorum. See :mod:`hasys.util.group_state_files`."""

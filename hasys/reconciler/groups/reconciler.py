@@ -22,8 +22,9 @@ from hasys.guard.protocol import DEFAULT_UNMOUNT_SECONDS, Plan
 from hasys.model.adoption import AdoptionPhase
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.model.farm_names import is_instance
+from hasys.model.farm_names import farm_of, is_instance
 from hasys.model.log_format import set_log_context
+from hasys.model.placement_records import Phase
 from hasys.placement import start_order
 from hasys.placement.start_order import Step
 from hasys.reconciler.groups.desired_role import DesiredRole, DesiredState, compute_desired_state
@@ -48,15 +49,25 @@ from hasys.reconciler.groups.resource_runner import ResourceRunner
 from hasys.reconciler.groups.teardown import GroupReleaser, detach_group
 from hasys.reconciler.network.connection_holds import GroupConnectionHold
 from hasys.reconciler.work_queue import FORGET
-from hasys.resources.driver import Driver, DriverContext, ResourceInstance, State, Supervision, TemporaryError
+from hasys.resources.driver import (
+    Driver,
+    DriverContext,
+    ResourceCondition,
+    ResourceInstance,
+    State,
+    Supervision,
+    TemporaryError,
+)
 from hasys.util.group_state_files import GroupState
+from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
 
 PERMIT_RETRY_SECONDS = 0.5
 """The delay before a permit is requested again. Normally the guard sends a notification sooner."""
 LEADERLESS_RETRY_SECONDS = 3.0
-"""The time without a leader after which the agent itself restarts a group whose replicated directory failed."""
+"""The time without a leader after which the agent itself retries a failed resource. It doubles each time."""
+MAX_LEADERLESS_RETRY_SECONDS = 60.0
 RELEASE_RETRY_SECONDS = 0.1
 """The delay before a blocked release is retried."""
 
@@ -125,6 +136,10 @@ class GroupReconciler:
         self._has_reconciled = False
         """Whether this agent has acted on the group at least once, and so knows which resources run here."""
         self._retry_at: float | None = None
+        self._retry_delay = LEADERLESS_RETRY_SECONDS
+        self._up_since: float | None = None
+        self._requested_attempt: tuple[str, bool] | None = None
+        """The arguments of a call of :meth:`request_attempt` that has yet to take effect."""
         self._write_back = self._create_disk_flush()
         self._connection_hold = self._create_connection_hold()
         self.serving_epoch = 0
@@ -140,6 +155,7 @@ class GroupReconciler:
         Return the seconds until the next pass, None for the default resync interval, or ``FORGET``.
         """
         set_log_context(self.name, self._epoch)
+        self._reset_backoff_if_stable()
         delay = await self._reconcile()
         await self._releaser.remove_unused_drop_ins(is_deleted=delay == FORGET)
         self.serving_epoch = self._epoch if self._has_fully_started_in_epoch() else 0
@@ -148,14 +164,15 @@ class GroupReconciler:
         self._update_monitor_suspension()
         self._record_local_state()
         await self._farm_readiness.report_readiness(self._epoch if self._is_running else 0, self._runners.values())
-        return PERMIT_RETRY_SECONDS if delay is None and self._failed_directories() else delay
+        return PERMIT_RETRY_SECONDS if delay is None and self._resources_to_retry() else delay
 
     @property
     def is_stopped(self) -> bool:
         """Whether the group is meant to be stopped, and none of its resources is left on this node."""
         group = self._context.cache.groups.get(self.name)
         is_present = any(runner.is_present for runner in self._runners.values())
-        return self._has_reconciled and group is not None and group.status.assignment.stopped and not is_present
+        should_stop = group is not None and (group.status.assignment.stopped or self._is_stopped_locally)
+        return self._has_reconciled and should_stop and not is_present
 
     def _update_monitor_suspension(self) -> None:
         """Suspend the monitors together with supervision, and resume them once the stopped services are back."""
@@ -168,7 +185,9 @@ class GroupReconciler:
         """Record the group's local state, which ``hasys status`` reads when there is no quorum."""
         runners = self._runners.values()
         down = [runner for runner in runners if not runner.is_up]
-        if any(runner.has_given_up for runner in down) or (
+        if self._is_stopped_locally:
+            state = GroupState.INACTIVE
+        elif any(runner.has_given_up for runner in down) or (
             self._state is GroupState.FAILED and (down or self._is_restarting)
         ):
             state = GroupState.FAILED
@@ -181,23 +200,59 @@ class GroupReconciler:
         if state is not self._state or not self._is_recorded:
             self._state, self._is_recorded = state, self._context.record_state(self.name, state)
 
-    def _failed_directories(self) -> list[ResourceRunner]:
+    def _resources_to_retry(self) -> list[ResourceRunner]:
+        """Return the failed resources that are retried without a leader. Like a leader, this respects a pause."""
+        group = self._context.cache.groups.get(self.name)
+        is_automatic = group is not None and group.spec.failover.mode == pb.Failover.Auto and not group.status.paused
         failed = (runner for runner in self._runners.values() if runner.has_given_up and not runner.stopping)
-        return [runner for runner in failed if runner.driver.serves_file_system]
+        return [runner for runner in failed if runner.driver.serves_file_system or (is_automatic and not runner.is_up)]
 
     def _is_leaderless_retry_due(self) -> bool:
-        """Return whether a directory has been failed for a while without a leader, which would order the retry."""
+        """Return whether a resource has been failed for a while without a leader, which would order the retry."""
         if self._context.get_supervision(self.name) is Supervision.MAINTENANCE:
             return False
-        if self._context.has_leader() or not self._failed_directories():
+        if self._context.has_leader() or not self._resources_to_retry():
             self._retry_at = None
             return False
         now = anyio.current_time()
-        self._retry_at = self._retry_at or now + LEADERLESS_RETRY_SECONDS
+        self._retry_at = self._retry_at or now + self._retry_delay
         if now < self._retry_at:
             return False
-        self._retry_at = None
+        self._retry_at, self._retry_delay = None, min(2 * self._retry_delay, MAX_LEADERLESS_RETRY_SECONDS)
         return True
+
+    def _reset_backoff_if_stable(self) -> None:
+        now = anyio.current_time()
+        if self._up_since is not None and now - self._up_since >= MAX_LEADERLESS_RETRY_SECONDS:
+            self._retry_delay = LEADERLESS_RETRY_SECONDS
+        self._up_since = (self._up_since or now) if all(runner.is_up for runner in self._runners.values()) else None
+
+    def request_attempt(self, step: str, *, restart: bool) -> None:
+        """Run the failed resources again, or only ``step``. With ``restart``, stop and start the whole group."""
+        self._requested_attempt = step, restart
+        self._context.wake(self.name)
+
+    @property
+    def _is_stopped_locally(self) -> bool:
+        return farm_of(self.name) in self._context.local_stops
+
+    @property
+    def conditions(self) -> dict[str, ResourceCondition]:
+        """The present condition of each resource."""
+        return {name: runner.driver.condition for name, runner in self._runners.items()}
+
+    @property
+    def local_phase(self) -> Phase | None:
+        """The phase of the group according to this node alone, or None unless the guard permits it here."""
+        runners = self._runners.values()
+        if not self._context.guard.is_permitted(self.name, self._epoch):
+            return None
+        if self._is_stopped_locally:
+            return Phase.STOPPING if any(runner.is_present for runner in runners) else Phase.STOPPED
+        if self._requested_attempt is not None or not self._is_running:
+            return Phase.STARTING
+        down = [runner for runner in runners if not runner.is_up]
+        return Phase.FAILED if any(r.has_given_up for r in down) else Phase.STARTING if down else Phase.RUNNING
 
     def _has_fully_started_in_epoch(self) -> bool:
         """Return whether all resources have been up at once in this epoch. Monitors handle later failures."""
@@ -231,6 +286,8 @@ class GroupReconciler:
         if (phase := self._adoption_phase()) is not None and not phase.is_managed:
             return None if context.cache.stale else await self._reconcile_handover(phase, desired)
         self.handover_outcomes.clear()
+        if self._is_stopped_locally:
+            desired = replace(desired, should_run=False)
         if (
             context.cache.stale
             and override is None
@@ -392,7 +449,7 @@ class GroupReconciler:
 
     def _begin_epoch(self, desired: DesiredState) -> None:
         self._runners.clear()
-        self._is_restarting = False
+        self._is_restarting, self._requested_attempt = False, None
         self._epoch, self._attempt, self._was_permitted, self._sent_plan = desired.epoch, desired.attempt, False, None
         self._write_back = self._create_disk_flush()
         self._connection_hold = self._create_connection_hold()
@@ -511,14 +568,18 @@ class GroupReconciler:
         Only the resources that failed run again, unless one of them is a replicated directory that was mounted. Files
         that are open there stay broken, and any resource may have some, so then the whole group restarts.
         """
-        if desired.attempt != self._attempt:
-            self._attempt, failed = desired.attempt, []
+        if desired.attempt != self._attempt or self._requested_attempt is not None:
+            step, restart = self._requested_attempt or (desired.retry_step, False)
+            self._attempt, self._requested_attempt, failed = desired.attempt, None, []
+            if restart and any(runner.is_present for runner in self._runners.values()):
+                self._is_restarting = True
+                return
             for name, runner in self._runners.items():
                 self._context.reporter.force_resend(ref_of(runner.resource))
-                if runner.has_given_up and not runner.stopping and desired.retry_step in ("", name):
+                if runner.has_given_up and not runner.stopping and step in ("", name):
                     failed.append(runner)
-        elif self._is_leaderless_retry_due():
-            failed = self._failed_directories()
+        elif desired.should_run and self._is_leaderless_retry_due():
+            failed = self._resources_to_retry()
         else:
             return
         self._is_restarting |= any(runner.driver.was_mounted for runner in failed)

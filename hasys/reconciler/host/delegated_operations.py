@@ -113,6 +113,11 @@ class CommandExecutor:
             async for operation in operations:
                 self._on_operation(operation, tasks)
 
+    async def execute_without_store(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
+        """Execute an operation that root has requested on this node. Raises ``OSError``."""
+        async with self._limiter:
+            return await self._run_operation_by_type(name, spec)
+
     def _on_operation(self, operation: pb.Operation, tasks: TaskGroup) -> None:
         name, spec, status = operation.metadata.name, operation.spec, operation.status
         if executing_node_of(spec) != self._node:

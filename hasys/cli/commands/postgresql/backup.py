@@ -9,7 +9,7 @@ import click
 
 from hasys.api.schema.json_output import backup_status_json
 from hasys.api.schema.protobuf_time_conversion import format_duration
-from hasys.cli.cluster_connection import DurationParam, run_with_client
+from hasys.cli.cluster_connection import DurationParam, run_even_alone, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import DATABASE
 from hasys.cli.output.database_backups import render_backups
@@ -132,7 +132,7 @@ def run(name: str, backup_type: str, timeout: float) -> None:
     The files are read from a standby if there is one. If a backup is running, this one starts after it. The backup
     continues if you interrupt the command.
     """
-    label = run_with_client(lambda cluster: workflow.run_backup(cluster, name, backup_type, timeout))
+    label = run_even_alone(lambda cluster: workflow.run_backup(cluster, name, backup_type, timeout))
     echo(msg("cli_postgresql_backup.completed", "backup {label} is complete", label=label))
 
 
@@ -142,7 +142,7 @@ def run(name: str, backup_type: str, timeout: float) -> None:
 @context_option
 def list_backups(name: str, output: str) -> None:
     """List the backups of a database, and show when the next one is due."""
-    status = run_with_client(lambda cluster: workflow.fetch_backup_status(cluster, name))
+    status = run_even_alone(lambda cluster: workflow.fetch_backup_status(cluster, name))
     if output == "json":
         print_json(backup_status_json(status))
     else:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hasys.cli.cluster_connection import ClusterClient, run_with_client
+from hasys.cli.cluster_connection import ClusterClient, run_even_alone
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo
@@ -25,4 +25,4 @@ def reload(name: str, node: str) -> None:
     async def run(cluster: ClusterClient) -> None:
         await reload_servers(await Servers.find(cluster, name), node, echo)
 
-    run_with_client(run)
+    run_even_alone(run)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hasys.cli.cluster_connection import DurationParam, run_with_client
+from hasys.cli.cluster_connection import DurationParam, run_even_alone
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import DATABASE, NODE
 from hasys.cli.output_translation import echo, translate
@@ -27,14 +27,14 @@ def restart(name: str, node: str, force: bool, yes: bool, timeout: float) -> Non
     was lowered, the standbys follow the primary. The command stops at the first server that does not start. After an
     interruption, run it again.
     """
-    if not yes and (primary := run_with_client(lambda cluster: primary_to_restart(cluster, name, node, force=force))):
+    if not yes and (primary := run_even_alone(lambda cluster: primary_to_restart(cluster, name, node, force=force))):
         question = msg(
             "cli_postgresql.confirm_restart",
             "A restart of the primary on {node} closes all connections to it. Continue?",
             node=primary,
         )
         click.confirm(translate(question, err=True), abort=True, err=True)
-    nodes = run_with_client(
+    nodes = run_even_alone(
         lambda cluster: restart_pending(cluster, name, echo, node=node, force=force, timeout=timeout)
     )
     echo(

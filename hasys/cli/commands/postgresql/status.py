@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hasys.api.schema.json_output import database_json
-from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.cluster_connection import ClusterClient, run_even_alone
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import DATABASE
 from hasys.cli.output.database_status import render_database
@@ -13,6 +13,8 @@ from hasys.cli.output.printing import output_option, print_json, print_message, 
 from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
+from hasys.portable import IS_WINDOWS
+from hasys.v1 import api_pb2 as api
 from hasys.workflows.postgresql.lookup import database_not_found_message
 
 
@@ -28,7 +30,7 @@ def status(name: str, output: str) -> None:
     group_name, _, resource_name = name.partition("/")
     databases = [
         (group, resource)
-        for group in run_with_client(lambda cluster: cluster.status()).groups
+        for group in run_even_alone(_fetch_status).groups
         for resource in group.resources
         if resource.kind == "PostgreSQL" and group_name in ("", group.name) and resource_name in ("", resource.name)
     ]
@@ -48,3 +50,12 @@ def status(name: str, output: str) -> None:
     else:
         parts = [part for group, view in databases for part in ("", *render_database(group, view))]
         print_renderables(parts[1:])
+
+
+async def _fetch_status(cluster: ClusterClient) -> api.StatusResponse:
+    current = await cluster.status()
+    if not current.cluster.quorum and not IS_WINDOWS:
+        from hasys.node.recovery.quorum_override import merge_local_guard_status
+
+        await merge_local_guard_status(current)
+    return current

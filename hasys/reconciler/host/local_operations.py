@@ -1,0 +1,183 @@
+"""Answer root on this node in place of the leader, while there is none.
+
+Nothing here changes a right or a replica record, so nothing needs a confirmation. A client sends one ``OperationSpec``
+and closes its side of the socket. It receives the finished ``Operation``, or a ``ListResponse`` if it has sent nothing.
+The client is :mod:`hasys.node.recovery.local_client`.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+
+import anyio
+from anyio.abc import SocketStream
+from google.protobuf.message import DecodeError
+
+from hasys.api.schema import kinds
+from hasys.api.schema.operation_validation import LOCAL_TYPES
+from hasys.api.schema.prose_fields import get_prose, set_prose
+from hasys.model.coded_messages import concat, join_texts, msg
+from hasys.model.errors import HasysError, Refused
+from hasys.model.farm_names import farm_of
+from hasys.model.placement_records import Phase
+from hasys.reconciler.groups.local_stops import LocalStops
+from hasys.reconciler.groups.node_context import NodeContext
+from hasys.reconciler.groups.reconciler import GroupReconciler
+from hasys.resources.driver import ResourceCondition, State
+from hasys.util.waiting import Attempts
+from hasys.v1 import api_pb2
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+POLL_SECONDS = 0.1
+MAX_WAIT_SECONDS = 3600.0
+LISTEN_RETRY_SECONDS = 30.0
+_Type = pb.OperationSpec
+
+
+class LocalOperations:
+    """Shows and operates the groups that this node holds. ``run_command`` carries out an operation of type Run."""
+
+    def __init__(
+        self,
+        socket: Path,
+        context: NodeContext,
+        groups: Mapping[str, GroupReconciler],
+        stops: LocalStops,
+        run_command: Callable[[str, pb.OperationSpec], Awaitable[pb.RunResult]],
+    ) -> None:
+        self._socket, self._context, self._groups = socket, context, groups
+        self._stops, self._run_command = stops, run_command
+
+    async def run(self) -> None:
+        """Serve until cancelled. The groups do not depend on the socket, so its failure does not end the agent."""
+        while True:
+            try:
+                await anyio.Path(self._socket).unlink(missing_ok=True)
+                async with await anyio.create_unix_listener(self._socket, mode=0o600) as listener:
+                    await listener.serve(self._answer)
+            except* (OSError, anyio.BrokenResourceError) as errors:
+                log.warning("cannot listen on %s: %r", self._socket, errors.exceptions[0])
+            await anyio.sleep(LISTEN_RETRY_SECONDS)
+
+    async def _answer(self, stream: SocketStream) -> None:
+        try:
+            async with stream:
+                request = b"".join([chunk async for chunk in stream])
+                reply = await self.execute(pb.OperationSpec.FromString(request)) if request else self.list_objects()
+                await stream.send(reply.SerializeToString())
+        except (anyio.BrokenResourceError, DecodeError) as e:
+            log.info("%s: %r", self._socket, e)
+        except Exception:  # Do not affect the groups on this node.
+            log.exception("unexpected error in a local operation")
+
+    def list_objects(self) -> api_pb2.ListResponse:
+        """Return this node, the groups and their resources. Only what this node holds has a phase or a state."""
+        cache, node, listing = self._context.cache, self._context.node, api_pb2.ListResponse()
+        listing.objects.add().cluster.status.level = cache.level
+        if node in cache.nodes:
+            listing.objects.add(node=cache.nodes[node])
+        for name, stored in cache.groups.items():
+            held = self._groups.get(name)
+            phase = held.local_phase if held is not None else None
+            listing.objects.add(group=stored).group.status.phase = phase or ""
+            for resource_name, resource in cache.resources(name).items():
+                obj, status = kinds.wrap(resource), pb.ResourceStatus()
+                if held is not None and phase:
+                    condition = held.conditions.get(resource_name, ResourceCondition())
+                    status.node, status.state = node, condition.state.value
+                    set_prose(status, message=condition.message)
+                    unsent = self._context.reporter.get_unsent_replica_status(kinds.ref_of(obj))
+                    if replica := unsent or resource.status.copies.get(node):
+                        status.copies[node].CopyFrom(replica)
+                copy = kinds.unwrap_resource(obj)
+                assert copy is not None
+                copy.status.CopyFrom(status)
+                listing.objects.append(obj)
+        return listing
+
+    async def execute(self, spec: pb.OperationSpec) -> pb.Operation:
+        """Carry out an operation, and return it in a final state."""
+        status = pb.OperationStatus(state="Failed")
+        try:
+            if self._context.has_leader():
+                raise _quorum_returned()
+            if spec.type == _Type.Run:
+                status.run.CopyFrom(await self._run_command(f"local-{secrets.token_hex(4)}", spec))
+                if not status.run.exited or status.run.exit_code:
+                    raise Refused(get_prose(status.run, "outcome"))
+            else:
+                await self._operate_group(spec)
+            status.state = "Succeeded"
+        except (HasysError, OSError) as e:
+            set_prose(status, message=str(e))
+        return pb.Operation(spec=spec, status=status)
+
+    async def _operate_group(self, spec: pb.OperationSpec) -> None:
+        held = self._find_held(spec.group)
+        if spec.type not in LOCAL_TYPES:
+            raise Refused(msg("local_operation.needs_majority", "this requires a majority; run 'hasys recover'"))
+        if spec.type in (_Type.Retry, _Type.Restart) and spec.group in self._context.local_stops:
+            raise _stopped(spec.group)
+        if spec.step and not any(spec.step in group.conditions for group in held):
+            raise Refused(
+                msg("local_operation.no_resource", "{group} has no resource {name}", group=spec.group, name=spec.step)
+            )
+        log.warning("%s: %s by %s without a majority", spec.group, _Type.Type.Name(spec.type), spec.actor)
+        if spec.type == _Type.Stop:
+            await self._stops.add(spec.group)
+        else:
+            await self._stops.remove(spec.group)
+            for group in held:
+                group.request_attempt(spec.step, restart=spec.type == _Type.Restart)
+        await self._wait_for(spec.group, Phase.STOPPED if spec.type == _Type.Stop else Phase.RUNNING)
+
+    async def _wait_for(self, name: str, desired: Phase) -> None:
+        async for _ in Attempts(MAX_WAIT_SECONDS, POLL_SECONDS):
+            if self._context.has_leader():
+                raise _quorum_returned()
+            held = self._find_held(name)
+            phases = {group.local_phase for group in held}
+            if phases == {desired}:
+                return
+            if Phase.FAILED in phases:
+                conditions = (item for group in held for item in group.conditions.items())
+                raise Refused(
+                    join_texts("; ", (concat(n, ": ", c.message) for n, c in conditions if c.state is State.FAILED))
+                )
+            if (name in self._context.local_stops) != (desired is Phase.STOPPED):
+                break  # A later command has reversed this one.
+        raise Refused(
+            msg(
+                "local_operation.unfinished",
+                "{group} is not {phase}; see 'hasys status'",
+                group=name,
+                phase=desired.value,
+            )
+        )
+
+    def _find_held(self, name: str) -> list[GroupReconciler]:
+        """Return the group, together with its instance if it is a farm. Raise ``Refused`` unless one is held here."""
+        held = [group for group in self._groups.values() if farm_of(group.name) == name and group.local_phase]
+        if not held:
+            raise Refused(
+                msg(
+                    "local_operation.not_held",
+                    "{node} does not hold {group}; run 'hasys recover {group}'",
+                    node=self._context.node,
+                    group=name,
+                )
+            )
+        return held
+
+
+def _quorum_returned() -> Refused:
+    return Refused(msg("local_override.quorum_returned", "quorum has returned, so the leader decides again"))
+
+
+def _stopped(group: str) -> Refused:
+    return Refused(msg("local_operation.stopped", "{group} is stopped; run 'hasys start {group}'", group=group))
