@@ -12,7 +12,15 @@ import pytest
 from hasys.lab.machine import Machine
 from tests.support.lab.arbiter_disk import shared_disk
 from tests.support.lab.environment import pause
-from tests.support.lab.peer_replacement import DATABASE_ADDRESS, SHOP_ADDRESS, Pair, peer_of, running_pair
+from tests.support.lab.peer_replacement import (
+    DATABASE_ADDRESS,
+    SHOP_ADDRESS,
+    Pair,
+    peer_of,
+    read_command,
+    running_pair,
+    service_processes,
+)
 from tests.support.lab.router import ROUTER, Router
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(600)]
@@ -41,20 +49,6 @@ def replace_node(
     assert outage.felt <= MAX_OUTAGE_SECONDS
     assert service_processes(survivor) == programs
     pair.assert_nothing_lost(node)
-
-
-def service_processes(machine: Machine) -> list[int]:
-    """Return the processes of the application, the directory worker and the database server."""
-    markers = (b"create_server", b"hasys.directories", b"bin/postgres\0")
-    commands = {pid: read_command(pid) for pid in machine.processes()}
-    return sorted(pid for pid, command in commands.items() if any(marker in command for marker in markers))
-
-
-def read_command(pid: int) -> bytes:
-    try:
-        return Path(f"/proc/{pid}/cmdline").read_bytes()
-    except OSError:  # The process has exited.
-        return b""
 
 
 def fail_over_in_both_directions(pair: Pair, active: str) -> None:

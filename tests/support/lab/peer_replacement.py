@@ -84,10 +84,11 @@ class Pair:
                 return False
             # After a reboot, the store can still have the records from before the failure.
             replicas = {c["node"]: c["state"] for g in groups for r in g["resources"] for c in r.get("copies", ())}
+            policy = status["cluster"].get("policy")
             return (
-                (status["cluster"]["policy"] == "safe" or all(group["redundant"] for group in groups))
+                (policy == "safe" or all(group["redundant"] for group in groups))
                 and replicas == {active: "Writing", peer_of(active): "InStep"}
-                and (not self.has_database or self._database_roles() == {(active, peer_of(active))})
+                and (not (self.has_database and policy) or self._database_roles() == {(active, peer_of(active))})
             )
 
         self.wait_for_clients()
@@ -187,6 +188,20 @@ class Pair:
             self.start_hasys(node)
 
 
+def service_processes(machine: Machine) -> list[int]:
+    """Return the processes of the application, the directory worker and the database server."""
+    markers = (b"create_server", b"hasys.directories", b"bin/postgres\0")
+    commands = {pid: read_command(pid) for pid in machine.processes()}
+    return sorted(pid for pid, command in commands.items() if any(marker in command for marker in markers))
+
+
+def read_command(pid: int) -> bytes:
+    try:
+        return Path(f"/proc/{pid}/cmdline").read_bytes()
+    except OSError:  # The process has exited.
+        return b""
+
+
 def peer_of(node: str) -> str:
     return "n2" if node == "n1" else "n1"
 
@@ -195,9 +210,12 @@ def peer_of(node: str) -> str:
 def running_pair(
     policy: str, *options: str, has_database: bool = True, before_start: Callable[[Cluster], object] = lambda _: None
 ) -> Iterator[Pair]:
-    """Yield a pair whose groups run on n1, are in sync, and are being written to."""
+    """Yield a pair whose groups run on n1, are in sync, and are being written to. No policy means a witness."""
     with lab_or_skip() as lab:
-        cluster = Cluster(lab, witness=None, profile="fast", options=("--policy", policy, *options))
+        if policy:
+            cluster = Cluster(lab, witness=None, profile="fast", options=("--policy", policy, *options))
+        else:
+            cluster = Cluster(lab, profile="default", options=options)
         before_start(cluster)
         pair = Pair(cluster, has_database=has_database)
         for node in cluster.nodes:
