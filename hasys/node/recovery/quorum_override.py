@@ -175,7 +175,7 @@ async def merge_local_guard_status(status: api.StatusResponse, only: str = "") -
                     "local_override.continues_with_token",
                     "{node} continues without quorum (policy {policy})",
                     node=node.name,
-                    policy=status.cluster.policy,
+                    policy=status.cluster.policy or "lastNode: Serve",
                 )
                 set_prose(group, reason=reason)
             elif wait := _explain_gateway_wait(node.name, group.name, guard_status):

@@ -245,7 +245,7 @@ class GroupReconciler:
     def local_phase(self) -> Phase | None:
         """The phase of the group according to this node alone, or None unless the guard permits it here."""
         runners = self._runners.values()
-        if not self._context.guard.is_permitted(self.name, self._epoch):
+        if not self._context.guard.is_permitted(self.name, self._epoch) or self._context.guard.is_frozen(self.name):
             return None
         if self._is_stopped_locally:
             return Phase.STOPPING if any(runner.is_present for runner in runners) else Phase.STOPPED
@@ -439,6 +439,8 @@ class GroupReconciler:
         else:
             await self._farm_readiness.mark_not_ready()
             self._stop_next_resources(force=False)
+            if self._is_stopped_locally:  # The end of a lease discards the permit, which a local start requires.
+                await self._context.guard.request_permit(self.name, self._epoch)
         self._is_running = desired.should_run and self._was_permitted and not self._is_restarting
         if self._was_permitted or self._reporter.should_report_before_permit(self._epoch, self._runners):
             self._reporter.report_held_resources(

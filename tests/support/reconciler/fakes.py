@@ -64,6 +64,9 @@ class FakeGuard:
         self.release_blocker = ""
         self.log = log
 
+    def is_frozen(self, group: str) -> bool:
+        return False
+
     def is_permitted(self, group: str, epoch: int) -> bool:
         return self.allowed.get(group) == epoch and group in self.plans
 
