@@ -185,3 +185,11 @@ async def test_worker_is_killed_only_if_it_is_idle_and_does_not_respond(monkeypa
         == has_message(supervisor._end_reason, "agent_directory.worker_hung")
         == (not is_busy and not responds)
     )
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+async def test_frozen_worker_does_not_count_as_stuck(supervisor, tmp_path, is_frozen):
+    supervisor._context.base_cgroup = Cgroup(tmp_path)
+    supervisor.cgroup.mkdir(parents=True)
+    (supervisor.cgroup / "cgroup.freeze").write_text(f"{is_frozen:d}\n")
+    assert supervisor._is_worker_busy() == is_frozen

@@ -29,6 +29,7 @@ from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.storage.local_replica import mark_replica_unmanaged
 from hasys.directories.worker_client import WorkerConnection, WorkerGone, connect, worker_command
 from hasys.linux import procfs
+from hasys.linux.cgroup import is_frozen
 from hasys.model import compat
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
@@ -658,7 +659,9 @@ class WorkerSupervisor:
             self._notify_and_report_status()
 
     def _is_worker_busy(self) -> bool:
-        """Return whether any thread of the worker is running or waits for a disk."""
+        """Return whether any thread of the worker is running or waits for a disk, or the guard has frozen it."""
+        if is_frozen(self.cgroup):
+            return True
         threads = (path for pid in Cgroup(self.cgroup).pids() for path in Path(f"/proc/{pid}/task").glob("*"))
         with suppress(OSError):  # The worker has just exited.
             return any(status and status.state in "RD" for status in (procfs.stat(int(t.name)) for t in threads))
