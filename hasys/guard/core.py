@@ -466,15 +466,23 @@ class Guard:
             )
         self._step_aside_if_broken(agent_error)
         if agent_error and self.persistent_state.held:
-            self.apply(self.deps.holder.revoke_all_groups(agent_error))
+            self._on_agent_unresponsive(agent_error)
         self.deps.loop.call_at(self._ping_due_at, self._ping_agent)
+
+    def _on_agent_unresponsive(self, reason: str) -> None:
+        """Fence all groups, unless no leader could then start them anywhere. In that case, only replace the agent."""
+        holder, agent = self.deps.holder, self.persistent_state.agent
+        if holder.policy == MAJORITY or holder.lease_status(self.now())[0]:
+            self.apply(holder.revoke_all_groups(reason))
+        elif self.agent_connected and agent is not None:
+            self.deps.log(f"killing the agent: {reason}")
+            with suppress(OSError):
+                self.deps.machine.kill_agent(agent)
 
     def _step_aside_if_broken(self, agent_error: str) -> None:
         self.step_aside.assess(agent_error, self._node_problem)
         if (tiebreaker := self.takeover.tiebreaker) is None:
-            self.apply(
-                self.step_aside.fence_replaced_groups(self.takeover.peer_seen_at, self._node_problem, self.now())
-            )
+            self.apply(self.step_aside.fence_replaced_groups(self.takeover.peer_seen_at, self.now()))
         elif self.persistent_state.level >= cluster_level.STEP_ASIDE:
             self.apply(self.step_aside.yield_groups(tiebreaker, self.now()))
 

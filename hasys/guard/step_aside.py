@@ -32,6 +32,7 @@ class StepAside:
         """Why this node cannot serve each group. A cause outlasts the fence of its group."""
         self._deps, self._report = deps, ServiceReport()
         self._started_at = deps.clock()
+        self._is_agent_lost = False
         self._ignored_since: Mapping[str, float] = {}
 
     def assess(self, agent_error: str, store_error: str) -> None:
@@ -39,7 +40,7 @@ class StepAside:
         deps, holder = self._deps, self._deps.holder
         self._report = deps.read_service_report() if holder.policy else ServiceReport()
         disk_error = deps.disk_probe.error if deps.disk_probe else ""
-        held = holder.held_groups()
+        held, self._is_agent_lost = holder.held_groups(), bool(agent_error)
         self.causes = {
             group: cause
             for group in holder.tokens().keys() - holder.overrides().keys() - self._report.stopped
@@ -91,17 +92,17 @@ class StepAside:
                 policy.yields.end(group)
                 policy.interrupted.add(group)
 
-    def fence_replaced_groups(self, peer_seen_at: float, store_error: str, now: float) -> list[Effect]:
-        """Under ``alone-allowed``, fence the failed groups that the peer takes over because this node's store is down.
+    def fence_replaced_groups(self, peer_seen_at: float, now: float) -> list[Effect]:
+        """Under ``alone-allowed``, fence the failed groups that the peer takes over because this node's disk is dead.
 
         Their addresses would otherwise keep attracting clients.
         """
         holder = self._deps.holder
-        is_store_down = self.fault is NodeFault.DISK or store_error.startswith(DISK_FAILURE_PREFIX)
+        is_store_down = self.fault is NodeFault.DISK
         is_peer_alive = now - peer_seen_at < LEADERLESS_TTLS * holder.ttl
         if holder.policy != ALONE_ALLOWED or not (is_store_down and is_peer_alive and self._is_leaderless(now)):
             return []
-        failed = self.causes.keys() & self._report.failures.keys()
+        failed = [group for group in self.causes if self._is_agent_lost or group in self._report.failures]
         return [effect for group in failed for effect in holder.revoke_group(group, _describe(self.causes[group]))]
 
     def _family(self, group: str) -> Set[str]:

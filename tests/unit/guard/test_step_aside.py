@@ -8,11 +8,13 @@ from pathlib import Path
 import pytest
 
 from hasys.guard.disk_probe import DiskProbe
+from hasys.guard.protocol import Plan
 from hasys.guard.service_report import ServiceReport
 from hasys.guard.worker_thread import WriteRejected
 from hasys.lease.gateway_wire import ACCEPTED, YIELDED, GroupState
 from hasys.model.cluster_level import STEP_ASIDE
 from hasys.model.node_fault import NodeFault
+from tests.support.guard.fakes import FakeFileWriter, GuardHarness
 from tests.support.guard.gateway_pair import Pair
 
 FAILED_WEB = {"web": "app: exited"}
@@ -96,11 +98,13 @@ def test_leader_decides_unless_the_disk_of_the_store_hangs(pair, is_hung):
     assert ("web" in pair.holder.held_groups(), pair.is_store_killed) == (True, is_hung)
 
 
-def test_group_that_was_fenced_for_a_dead_agent_is_yielded_when_the_peer_accepts_it(pair):
+def test_group_of_a_dead_agent_keeps_running_until_the_peer_accepts_it(pair):
     pair.peer_groups = {"web": GroupState.WANTED}
     pair.loop.advance(pair.guard.deps.agent_grace + 2)
-    assert not pair.holder.held_groups()
+    assert pair.holder.held_groups().keys() == {"web", "db"}
+    assert not pair.machine.is_agent_alive(pair.guard.persistent_state.agent)
     pair.peer_groups = {"web": ACCEPTED}
+    pair.loop.advance(2)
     assert pair.yielded_after(2) == ["web"]
 
 
@@ -111,3 +115,18 @@ def test_group_starts_here_again_only_if_the_peer_ignores_the_yield(pair, is_tak
     pair.peer_groups = {"web": GroupState.RETAINED | GroupState.RECORD} if is_taken else {}
     pair.advance_without_leader(15)
     assert ("web" in pair.holder.held_groups()) != is_taken
+
+
+@pytest.mark.parametrize(("code", "is_peer_alive"), [(errno.EIO, True), (errno.EIO, False), (errno.ENOSPC, True)])
+def test_alone_allowed_fences_a_failed_group_only_for_a_dead_disk_and_a_live_peer(code, is_peer_alive):
+    node = GuardHarness(disk=FakeFileWriter(), policy="alone-allowed")
+    node.guard.deps.disk_probe = DiskProbe(Path("/data"), node.loop, lambda done: done(code))
+    node.guard.deps.read_service_report = lambda: ServiceReport(FAILED_WEB)
+    node.guard.start()
+    node.guard.plan(Plan("web", 1, 1, ()))
+    node.advance(1, web=(1, 1))
+    for _ in range(6):
+        if is_peer_alive:
+            node.guard.takeover.on_peer_contact(node.loop.time)
+        node.loop.advance(1)
+    assert ("web" not in node.holder.held_groups()) == (code == errno.EIO and is_peer_alive)
