@@ -137,7 +137,10 @@ class IntentLogFile:
     def _replace_with_compacted(self, compacted: bytes, data: bytes, callbacks: list[Callback]) -> list[Callback]:
         """Replace the file with its compacted form, or only append on a full disk. This runs in the writer's thread."""
         flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
-        fd = os.open(_TEMP_NAME, flags, 0o600, dir_fd=self._dir_fd)
+        try:
+            fd = os.open(_TEMP_NAME, flags, 0o600, dir_fd=self._dir_fd)
+        except OSError:  # No inode is left.
+            return self._append(data, callbacks)
         try:
             write_all(fd, compacted + bytes(PREALLOCATE_BYTES), 0)
             os.fsync(fd)

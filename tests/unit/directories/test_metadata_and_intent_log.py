@@ -6,6 +6,7 @@ import errno
 import os
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -231,3 +232,13 @@ def test_partly_written_record_on_a_full_disk_is_not_confirmed(
     loop.run()
     assert events == [english("directory_replica.metadata_write_failed", output="No space left on device")]
     log.close()
+
+
+def test_log_that_is_due_for_a_rewrite_continues_without_a_free_inode(directory_fd: int, loop: ManualLoop) -> None:
+    log, confirmed = make_filled_log(directory_fd, loop), []
+    log._size = 1 << 30
+    with mock.patch("os.open", side_effect=OSError(errno.ENOSPC, "No space left on device")) as open_file:
+        log.add([IntentRecord(bytes(16))], lambda: confirmed.append(True))
+        loop.run()
+    log.close()
+    assert (open_file.call_count, confirmed) == (1, [True])
