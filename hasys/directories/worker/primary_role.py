@@ -19,6 +19,7 @@ from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.replica_set import ReplicaEvent
 from hasys.directories.protocol.wire import pack
 from hasys.directories.storage import standby_read_only_mount
+from hasys.directories.storage.disk_progress import DiskProgress
 from hasys.directories.storage.file_access_by_id import DISK_ERROR_PREFIX
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.spool_file import SpoolFile
@@ -81,6 +82,7 @@ class PrimaryRole:
             limits,
             time.time_ns,
         )
+        self._disks = DiskProgress(directory.path for directory in opened.settings.directories)
         self._spools: dict[str, SpoolFile] = {}
         """The spools for the replicas at another site, by node."""
         self._configure_async_replicas()
@@ -333,7 +335,10 @@ class PrimaryRole:
 
     # ------------------------------------------------------------ scheduling
     def _tick(self) -> None:
-        self._primary.tick(time.monotonic())
+        now = time.monotonic()
+        if self._disks.has_advanced(now):
+            self._primary.on_disk_progress(now)
+        self._primary.tick(now)
         self._store_replicated_id()
         self._reconnect_and_adjust_rates()
         self._check_remote_lag()
