@@ -387,6 +387,12 @@ def mark_replica_unmanaged(data_dir: Path, run_dir: Path, group: str, paths: Col
         incarnation_tracker_for(run_dir, group).end()
 
 
+def is_replica_managed(data_dir: Path, group: str) -> bool:
+    """Return whether this node has a replica of the group and still maintains it. Raises ``OSError``."""
+    marker = _read_marker(marker_file(data_dir, group))
+    return marker is not None and not marker.left
+
+
 def marker_file(data_dir: Path, group: str) -> Path:
     """Return the path of the file that records that this node has a replica of the group."""
     return data_dir / "directories" / f"{group}.known"

@@ -1,7 +1,7 @@
 """Track whether hasys has been the only writer of a replica.
 
 The read-only view protects a replica for as long as it stays mounted, even while no worker runs. A worker that finds
-the view missing, as after a reboot, inspects the replica before it reports it. A worker that finds the view in place
+the view missing, or is the first of a boot, inspects the replica before it reports it. Any other worker
 does not, so neither a failover nor a restart of hasys waits for an inspection.
 """
 
@@ -11,6 +11,7 @@ import os
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from hasys.directories.control_protocol import Directory
@@ -48,6 +49,7 @@ class WriteTracker:
         ``roots`` are the open directories by name. Raises ``OSError``.
         """
         self._flag_file = _inspection_flag_path(run_dir, group)
+        self._create_flag_file = partial(require_scan, run_dir, group)
         self._directories = []
         for directory in directories:
             metadata = os.open(METADATA_DIR, _OPEN_FLAGS, dir_fd=roots[directory.name])
@@ -145,9 +147,12 @@ class WriteTracker:
         """Record that this worker has made its last change."""
         self._heartbeat.write_final_watermark()
 
-    def _create_flag_file(self) -> None:
-        ensure_private_directory(self._flag_file.parent)
-        self._flag_file.touch()
+
+def require_scan(run_dir: Path, group: str) -> None:
+    """Make the next worker scan for outside changes, even if it finds the read-only mount. Raises ``OSError``."""
+    file = _inspection_flag_path(run_dir, group)
+    ensure_private_directory(file.parent)
+    file.touch()
 
 
 def release(run_dir: Path, group: str, paths: Iterable[str]) -> None:

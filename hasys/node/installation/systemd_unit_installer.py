@@ -28,6 +28,7 @@ UNIT_DIR = systemd.UNIT_DIR
 HAND_OVER_TIMEOUT_SECONDS = 3700.0
 """How long a stopping node waits for its groups to move: the longest possible stop timeout plus a margin."""
 _COMMAND_FILES_ROLE = "command-files"
+_BOOT_ROLE = "boot"
 _ROLE_DESCRIPTIONS = {
     "store": "store: consensus, API, controllers",
     "guard": "guard: holds the lease and fences when it expires",
@@ -187,7 +188,7 @@ def remove_drop_ins(config: NodeConfig) -> None:
 
 def _role_unit_names(config: NodeConfig) -> list[str]:
     """Return the names of all units that a node can have, except the main unit."""
-    return [role_unit_name(config, role) for role in (*_ROLE_DESCRIPTIONS, _COMMAND_FILES_ROLE)]
+    return [role_unit_name(config, role) for role in (*_ROLE_DESCRIPTIONS, _COMMAND_FILES_ROLE, _BOOT_ROLE)]
 
 
 def node_unit_name(config: NodeConfig) -> str:
@@ -204,9 +205,9 @@ def render_units(config: NodeConfig, command_files_unit: str = "") -> dict[str, 
     units = {role_unit_name(config, role): _render_role_unit(config, role) for role in roles}
     if command_files_unit:
         units[role_unit_name(config, _COMMAND_FILES_ROLE)] = command_files_unit
-    units[node_unit_name(config)] = _render_node_unit(
-        config, [*roles, *([_COMMAND_FILES_ROLE] if command_files_unit else [])]
-    )
+    if config.me.runs_groups:
+        units[role_unit_name(config, _BOOT_ROLE)] = _render_boot_unit(config)
+    units[node_unit_name(config)] = _render_node_unit(config, list(units))
     return {name: unit_files.with_checksum_header(name, text) for name, text in units.items()}
 
 
@@ -343,8 +344,34 @@ WantedBy={node_unit_name(config)}
 """
 
 
-def _render_node_unit(config: NodeConfig, roles: Sequence[str]) -> str:
-    wants = " ".join(role_unit_name(config, role) for role in roles)
+def _render_boot_unit(config: NodeConfig) -> str:
+    """Return the unit that protects the replicated directories before any ordinary service or timer starts.
+
+    Nothing requires it and its time is limited, so it cannot block a boot. An ordering before timers.target would not
+    be enough, because timers start before that target.
+    """
+    return f"""\
+[Unit]
+Description=hasys boot: protects the replicated directories ({config.name} of {config.cluster})
+DefaultDependencies=no
+Conflicts=shutdown.target
+After=local-fs.target
+Before=systemd-tmpfiles-setup.service sysinit.target shutdown.target {role_unit_name(config, "agent")}
+PartOf={node_unit_name(config)}
+ConditionDirectoryNotEmpty={str(config.data_dir / "directories").replace("%", "%%")}
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+SyslogIdentifier=hasys
+ExecStart={_quote_for_unit([sys.executable, "-P", "-m", "hasys.cli.boot_hook", str(config.path)])}
+TimeoutStartSec=30s
+TimeoutStopSec=1s
+"""
+
+
+def _render_node_unit(config: NodeConfig, parts: Sequence[str]) -> str:
+    wants = " ".join(parts)
     stop_command = hasys_command(config, "node", "hand-over")
     common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
     hand_over = (

@@ -47,7 +47,7 @@ def test_units_pass_systemd_analyze_verify(hasys: Run, cluster_dir: Path, tmp_pa
     result = hasys(*context, "install", "--config", cluster_dir / name, "--unit-dir", unit_dir, "--apply", *args)
     assert result.exit_code == 0, result.output
     paths = sorted(str(path) for path in unit_dir.iterdir())
-    assert len(paths) == (5 if name == "n1" else 2)
+    assert len(paths) == (6 if name == "n1" else 2)
     command = ["systemd-analyze", "verify", "--man=no", "--generators=no", "--recursive-errors=no", *paths]
     process = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (process.returncode, [line for line in process.stderr.splitlines() if "hasys-demo" in line]) == (0, [])
@@ -76,6 +76,15 @@ def test_units_cause_no_ordering_cycle_on_cloud_image(hasys: Run, cluster_dir: P
     env = {**os.environ, "SYSTEMD_UNIT_PATH": f"{unit_dir}:/lib/systemd/system"}
     process = subprocess.run(command, capture_output=True, text=True, check=False, env=env)
     assert [line for line in process.stderr.splitlines() if "cycle" in line or "deleted" in line] == []
+
+
+def test_boot_unit_precedes_ordinary_services_and_cannot_block_them(cluster_dir: Path) -> None:
+    units, name = render_units(load(cluster_dir / "n1")), "hasys-demo-n1-boot.service"
+    settings = dict(line.split("=", 1) for line in units[name].splitlines() if "=" in line)
+    assert {"sysinit.target", "hasys-demo-n1-agent.service"} <= set(settings["Before"].split())
+    assert settings["TimeoutStartSec"] == "30s"
+    references = {line.partition("=")[0] for text in units.values() for line in text.splitlines()[1:] if name in line}
+    assert references == {"Wants", "After"}
 
 
 def test_each_process_uses_readiness_notification_and_watchdog(cluster_dir: Path) -> None:
@@ -217,7 +226,7 @@ def test_remove_stops_node_gracefully_and_deletes_only_its_units(
     assert result.exit_code == 0, result.output
     assert has_message(result.stdout, "install.node_removed", unit="hasys-demo-n1.service")
     assert has_message(result.stdout, "cli_install.removed_data_kept", path=cluster_dir / "n1")
-    role_units = " ".join(f"hasys-demo-n1-{role}.service" for role in ("store", "guard", "agent"))
+    role_units = " ".join(f"hasys-demo-n1-{role}.service" for role in ("store", "guard", "agent", "boot"))
     assert systemctl.calls == ["disable --now hasys-demo-n1.service", f"stop {role_units}", "daemon-reload"]
     assert {path.name for path in unit_dir.iterdir()} == set(render_units(load(cluster_dir / "n2")))
     assert (cluster_dir / "n1" / "node.key").exists()
@@ -234,7 +243,7 @@ def test_remove_keeps_units_when_node_cannot_be_stopped(
     args = ("install", "--config", cluster_dir / "n1", "--unit-dir", unit_dir)
     assert hasys(*args, "--apply").exit_code == 0
     assert hasys(*args, "--remove").exit_code == 1
-    assert len(list(unit_dir.iterdir())) == 4
+    assert len(list(unit_dir.iterdir())) == 5
     assert hasys(*args, "--remove", "--start").exit_code == 2
 
 

@@ -16,11 +16,13 @@ from hasys.directories.storage.replica_reset import reset_replica
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.replica_rebuild import no_other_primary_message
-from hasys.reconciler.replicas.directory import message_conversion
+from hasys.reconciler.cluster.in_memory_object_cache import ObjectCache
+from hasys.reconciler.replicas.directory import boot_views, message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
-from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
+from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor, worker_cgroup
 from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.reconciler.replicas.sites import find_async_nodes
+from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaStatus
 from hasys.v1 import objects_pb2 as pb
@@ -46,6 +48,22 @@ class DirectoryReplicaManager(ReplicaManager):
             self._workers[group] = WorkerSupervisor(self._context, group)
         self._listen()
         return self._workers[group]
+
+    def resume_tracking_replicas(self, previous: ObjectCache) -> set[str]:
+        """Release the directories that the boot has protected, but that were removed while this node was off."""
+        cache, local = self._context.cache, self._context.local
+        if protected := boot_views.recorded(local.run_dir):
+            resources = (resource for group in cache.groups for resource in cache.resources(group).values())
+            directories = (resource for resource in resources if isinstance(resource, pb.ReplicatedDirectory))
+            wanted = {entry.path for entry in boot_views.directories_of(local.node, cache.groups.values(), directories)}
+            paths = [
+                entry.path
+                for entry in protected
+                # A worker that has started from the disk cache still uses all of its directories.
+                if entry.path not in wanted and not Cgroup(worker_cgroup(self._context, entry.group)).is_alive()
+            ]
+            self._context.tasks.start_soon(to_thread.run_sync, boot_views.release, local.run_dir, paths)
+        return set()
 
     def reconcile_standby(self, group: str) -> None:
         """Run the worker of a group that is not active here as a secondary, or remove it if it is unwanted."""

@@ -14,6 +14,8 @@ import pytest
 from hasys.directories import control_protocol
 from hasys.directories.storage import ctime_watermark, local_replica, standby_read_only_mount
 from hasys.directories.storage.offline_change_scan import HEARTBEAT_LAG_NS
+from hasys.directories.storage.scratch_layers import OfferedDirectory
+from hasys.reconciler.replicas.directory import boot_views
 from hasys.util.quarantine import Quarantine
 from tests.integration.directories.kernel.remote_replica import make_last_node_remote
 from tests.support.directories.environment import GROUP, Environment, Node, create_environment, wait_until
@@ -71,6 +73,39 @@ def quarantined_contents(node: Node) -> set[bytes]:
 def is_modified(node: Node) -> bool:
     assert node.state.notes is not None
     return node.state.notes.modified
+
+
+def protect_at_boot(node: Node, *paths: Path, hidden: bool = False) -> None:
+    directories = [OfferedDirectory(GROUP, path.name, str(path), hidden) for path in (*paths, node.path)]
+    node.run_dir.chmod(0o700)
+    boot_views.mount_all(data_dir(node), node.run_dir, directories)
+
+
+@pytest.mark.parametrize("hidden", [False, True])
+def test_boot_view_stops_writes_and_conceals_no_earlier_change(pair: Environment, hidden: bool) -> None:
+    n1, n2 = pair.nodes
+    shut_down(pair)
+    overwrite(n2)
+    for node in pair.nodes:
+        protect_at_boot(node, hidden=hidden)
+        with pytest.raises(OSError, match="Read-only"):
+            (node.path / "log").touch()
+        node.start()
+    assert (is_modified(n1), is_modified(n2)) == (False, True)
+
+
+@pytest.mark.usefixtures("instant_waits")
+def test_boot_covers_neither_an_empty_mount_point_nor_a_released_replica(pair: Environment, tmp_path: Path) -> None:
+    n1, n2 = pair.nodes
+    shut_down(pair)
+    (tmp_path / "unmounted").mkdir()
+    protect_at_boot(n1, tmp_path / "unmounted")
+    local_replica.mark_replica_unmanaged(data_dir(n2), n2.run_dir, GROUP, [str(n2.path)])
+    protect_at_boot(n2)
+    assert [os.access(path, os.W_OK) for path in (n1.path, tmp_path / "unmounted", n2.path)] == [False, True, True]
+    boot_views.release(n1.run_dir, [str(n1.path)])
+    protect_at_boot(n1)  # A restart of the node's units runs the hook again.
+    assert os.access(n1.path, os.W_OK)
 
 
 def test_a_modified_standby_is_repaired_and_its_changes_are_quarantined(pair: Environment) -> None:
