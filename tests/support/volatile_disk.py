@@ -32,15 +32,16 @@ def shut_down(mount_point: Path) -> None:
 class VolatileDisk:
     """An ext4 file system in an image file. It replaces a directory, and takes over its files."""
 
-    def __init__(self, path: Path, image: Path) -> None:
+    def __init__(self, path: Path, image: Path, *mkfs_options: str) -> None:
         self.path, self._image = path, image
         with image.open("wb") as file:
             file.truncate(_SIZE_BYTES)
         lazy = "lazy_itable_init=1,lazy_journal_init=1,nodiscard,num_backup_sb=0"
-        run("mkfs.ext4", "-q", "-J", "size=32", "-O", "sparse_super2,^resize_inode", "-E", lazy, str(image))
+        layout = ("-J", "size=32", "-O", "sparse_super2,^resize_inode", "-E", lazy)
+        run("mkfs.ext4", "-q", *layout, *mkfs_options, str(image))
         path.mkdir(exist_ok=True)
         original = path.rename(path.with_name(f"{path.name}.original"))
-        self._mount()
+        self._mount(image)
         (path / "lost+found").rmdir()
         run("sh", "-ec", 'cp -a "$0/." "$1"; rm -r "$0"', str(original), str(path))
         self.sync()
@@ -64,15 +65,15 @@ class VolatileDisk:
             if run("losetup", "--associated", str(self._image)):
                 # The dead file system is still open somewhere, and its device could write old blocks to the image.
                 run("sh", "-ec", 'cp --sparse=always "$0" "$0.new"; mv "$0.new" "$0"', str(self._image), timeout=300)
-            self._mount()
+            self._mount(self._image)
 
     def unmount(self) -> None:
         run("umount", "--lazy", str(self.path))
         self.path.rmdir()  # This detaches the copies of the mount in other namespaces.
 
-    def _mount(self) -> None:
+    def _mount(self, source: Path) -> None:
         self.path.mkdir()
-        run("mount", "-t", "ext4", "-o", _MOUNT_OPTIONS, str(self._image), str(self.path))
+        run("mount", "-t", "ext4", "-o", _MOUNT_OPTIONS, str(source), str(self.path))
 
 
 @contextmanager

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import uuid
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -27,21 +28,27 @@ class VolatileMachine(Machine):
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
 
     @property
-    def _member_dir(self) -> Path:
+    def member_dir(self) -> Path:
         return (self.record.data / "cluster" / self.name).resolve()
 
     def power_on(self) -> None:
         self.disk.mkdir(exist_ok=True)
-        for purpose, path in (("disk", self.disk), ("member", self._member_dir)):
+        for purpose, path in (("disk", self.disk), ("member", self.member_dir)):
             if path in self._disks:
                 self._disks[path].sync()
             elif path.is_dir() and not (path.is_mount() or _has_mounts_below(path)):
                 image = self.record.data / f"{self.name}.{purpose}.ext4"
-                self._disks[path] = VolatileDisk(path, image)
+                self._disks[path] = self._create_disk(path, image)
         boot_id = self.record.data / f"{self.name}.boot_id"
         boot_id.write_text(f"{uuid.uuid4()}\n")
         self.devices["/proc/sys/kernel/random/boot_id"] = str(boot_id)
         super().power_on()
+
+    def _create_disk(self, path: Path, image: Path) -> VolatileDisk:
+        return VolatileDisk(path, image)
+
+    def has_disk_at(self, path: Path) -> bool:
+        return path in self._disks and path.is_mount()
 
     def run(self, *argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
         try:
@@ -60,8 +67,9 @@ class VolatileMachine(Machine):
             if self.on and not (self.root / "run/halt").exists():  # A graceful shutdown loses nothing.
                 (self.cgroup / "cgroup.freeze").write_text("1")  # No process may react to the errors of its disk.
                 # Tests edit node.yaml from the host.
-                if files := [str(file) for file in (self._member_dir / "node.yaml", *self.spared) if file.is_file()]:
-                    run("sync", *files)
+                for path in (self.member_dir / "node.yaml", *self.spared):
+                    with suppress(OSError), path.open("rb") as file:  # It may be missing, or its disk may have failed.
+                        os.fsync(file.fileno())
                 for disk in self._disks.values():
                     if not _has_mounts_below(disk.path):
                         stack.enter_context(disk.power_cut())

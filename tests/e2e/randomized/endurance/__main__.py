@@ -15,10 +15,10 @@ from pathlib import Path
 
 from hasys.lab.lab import missing
 from hasys.lab.shell import LabError
-from tests.e2e.matrix.clocks import build_clock_library
 from tests.e2e.randomized.endurance.loads import LOADS, leave_cgroup, memory_cgroup
 from tests.e2e.randomized.endurance.runner import run_load
 from tests.support.lab.environment import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv
+from tests.support.lab.faults.clocks import build_clock_library
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.remote_site import SLOW_WAN, start_two_sites
 

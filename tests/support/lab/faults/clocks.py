@@ -7,7 +7,13 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+
+from hasys.lab.machine import Machine
+from tests.support.lab.faults.machines import FaultMachine
+from tests.support.lab.instrumented import Lab
 
 SOURCE = r"""
 #define _GNU_SOURCE
@@ -55,3 +61,21 @@ def build_clock_library(directory: Path) -> Path | None:
     source.write_text(SOURCE)
     subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", library, source], check=True)
     return library
+
+
+def boot_prefix(lab: Lab) -> tuple[str, ...]:
+    """Return the ``prefix`` for ``Cluster.start`` that lets :func:`wrong` reach the store, the guard and the agent."""
+    library = build_clock_library(lab.record.data)
+    assert library, "a wrong clock needs a C compiler"
+    return "env", f"LD_PRELOAD={library}"
+
+
+@contextmanager
+def wrong(machine: Machine, seconds: int) -> Iterator[None]:
+    """Add ``seconds`` to the time of day, also after a reboot. File times stay correct."""
+    assert isinstance(machine, FaultMachine), "this fault needs a FaultLab"
+    machine.set_clock_error(seconds)
+    try:
+        yield
+    finally:
+        machine.set_clock_error(0)
