@@ -50,7 +50,7 @@ class DiskProgress:
 
     def __init__(self, paths: Iterable[str]) -> None:
         table = mount.mount_table()
-        self._devices = {device for path in paths if (device := _device_of(path, table))}
+        self._devices = {disk for path in paths for disk in _raid_members(_device_of(path, table))}
         self._sample: Mapping[str, DiskStatistics] = {}
         self._sampled_at = -inf
 
@@ -71,6 +71,15 @@ class DiskProgress:
             elif before.in_flight:
                 return False
         return is_busy
+
+
+def _raid_members(device: str) -> list[str]:
+    """Return the disks of a software RAID, which has no times of its own on older kernels, or else the device."""
+    with suppress(OSError):
+        for array in (_BLOCK_DEVICES / device, _BLOCK_DEVICES / device / ".."):  # The device may be a partition.
+            if (array / "md").is_dir():
+                return [file.read_text("ascii").strip() for file in array.glob("slaves/*/dev")]
+    return [device]
 
 
 def _device_of(path: str, table: Collection[Mount]) -> str:

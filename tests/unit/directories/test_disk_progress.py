@@ -16,6 +16,7 @@ MOUNTS = (
     Mount("8:17", "/srv", "/dev/sdb1", True),
     Mount("0:60", "/srv/shop", "hasys:shop", True, type="fuse.hasys"),
     Mount("0:61", "/pool", "/dev/null", True, type="btrfs"),
+    Mount("9:0", "/raid", "/dev/md0", True),
     Mount("0:62", "/tank", "tank", True, type="zfs"),
 )
 
@@ -30,12 +31,16 @@ MOUNTS = (
         (["/srv/shop", "/var/www"], {"8:17": IDLE, "8:1": BUSY}, True),
         (["/srv/shop", "/var/www"], {"8:17": STALLED, "8:1": BUSY}, False),
         (["/pool/shop"], {"1:3": BUSY}, True),
+        (["/raid/shop"], {"9:0": LIGHT, "8:33": BUSY}, True),
         (["/tank/shop"], {"8:1": BUSY}, False),
     ],
 )
 def test_progress_needs_a_busy_disk_and_no_stalled_one(monkeypatch, tmp_path: Path, paths, loads, expected) -> None:
     monkeypatch.setattr(mount, "mount_table", lambda: MOUNTS)
     monkeypatch.setattr(disk_progress, "_BLOCK_DEVICES", tmp_path)
+    (tmp_path / "9:0/slaves/sdc1").mkdir(parents=True)
+    (tmp_path / "9:0/slaves/sdc1/dev").write_text("8:33\n")
+    (tmp_path / "9:0/md").mkdir()
     progress, results = DiskProgress(paths), []
     for second in (1, 2):
         for device, (writes, in_flight, queue_time) in loads.items():
