@@ -50,6 +50,8 @@ class ArbiterLocks:
         self._running_by_lock: Mapping[str, float] = {}
         """When the lock of each group that ran at the end of the last round expires."""
         self.yields = Yields(holder)
+        self._read_at = self._readable_since = _DISTANT_PAST
+        """The end of the last round, and of the first one after the arbiter was unavailable."""
 
     def next_claims_to_write(self, now: float) -> ClaimBlock | None:
         """Return the lock claims to write to the arbiter disk before the next read, or None to only read."""
@@ -92,6 +94,9 @@ class ArbiterLocks:
         """Process one write and read of the arbiter disk: give up groups whose lock was lost, and extend the rest."""
         effects = self.holder.expire(now)
         self._note_interrupted_groups(now)
+        if now - self._read_at >= self.claim_table.lifetime:
+            self._readable_since = now
+        self._read_at = now
         before, owned = (
             self.claim_table.peer_changed_at,
             {group for group in self.claim_table.claims if self.claim_table.is_lock_held(group)},
@@ -189,8 +194,17 @@ class ArbiterLocks:
             return holder.is_isolated(now)
         if self.has_peer_yielded(group) and group in self._wanted_groups():
             return holder.is_isolated(now)
-        is_peer_inactive = now - table.peer_changed_at >= table.lifetime and holder.is_isolated(now)
+        is_peer_inactive = self._has_seen_no_writes(now) and holder.is_isolated(now)
         return self.is_ready_to_take_over(group) and is_peer_inactive and not holder.is_group_held_or_releasing(group)
+
+    def _has_seen_no_writes(self, now: float) -> bool:
+        """Return whether the peer's block has stayed unchanged for a lifetime in which this node could read it.
+
+        Otherwise the Standby would take the lock from a healthy Active whenever both get their arbiter back.
+        """
+        table = self.claim_table
+        unchanged_since = max(table.peer_changed_at, self._readable_since)
+        return now - self._read_at < table.lifetime / 2 and now - unchanged_since >= table.lifetime
 
     def is_ready_to_take_over(self, group: str) -> bool:
         """Return whether takeovers are enabled and this node has missed nothing that the peer did with the group."""

@@ -185,6 +185,20 @@ def test_grant_of_the_same_epoch_is_no_proof(gateway, monkeypatch):
 
 
 # ---------------------------------------------------------------------- arbiter
+@pytest.mark.parametrize("has_link", [True, False])
+def test_arbiter_pair_continues_after_a_switch_reboot(arbiter, has_link):
+    arbiter.cut_link()
+    arbiter.without_disk = {"n1", "n2"}
+    assert arbiter.active_after(5.0) is None
+    arbiter.without_disk.remove("n2")
+    run_for(arbiter, 0.3)
+    arbiter.without_disk.clear()
+    if has_link:
+        arbiter.heal()
+    run_for(arbiter, 3.0)
+    assert outcome(arbiter) == ("n1", 1)
+
+
 def takeover_whose_claim_is_withdrawn(pair):
     pair.cut_link()
     pair.without_disk = {"n1"}
