@@ -850,6 +850,12 @@ _REASONS = (
         meaning="A Command with standby could not change the role of its service, which may still have the old one.",
         advice="Check the service on that node before a switchover, and fix the command.",
     ),
+    EventReason(
+        "DiskSpaceLow", W, "a disk of {node} is nearly full: {cause}",
+        meaning="The file system of the node's data directory has less than 10% and less than 2 GiB or 20,000 inodes "
+        "left. When it is full, hasys continues with the space that it has reserved, but other programs cannot.",
+        advice="Free some space on that node. `df -h` and `df -i` show the usage.",
+    ),
     # Certificate events, reported by each member about itself.
     EventReason(
         "CertificateEnds", W, "the certificate of {node} expires {cause}",

@@ -53,6 +53,7 @@ from hasys.reconciler.host.package_upgrades import PackageUpgrade
 from hasys.reconciler.host.post_failover_reboot import RebootHandler
 from hasys.reconciler.host.process_restarter import ProcessRestarter
 from hasys.reconciler.kind_loader import KindLoader
+from hasys.reconciler.monitoring.disk_space import DiskSpaceWatcher
 from hasys.reconciler.monitoring.fact_reporter import FactReporter
 from hasys.reconciler.network.connection_hold_filter import HoldFilter, hold_table_name
 from hasys.reconciler.network.connection_holds import ConnectionHolds
@@ -238,6 +239,9 @@ class Agent(Components):
             DrillScheduler(node, cache, self._drills.run, store.report, self.reporter.record_event),
             QuarantineReporter(node, self.quarantine, cache, store.report),
         )
+        disk_space = DiskSpaceWatcher(self.config.data_dir, self.config.run_dir, self._record_node_event)
+        self.metric_sources.append(disk_space.add_metrics)
+        self.start(disk_space)
         self.tasks.start_soon(run_until_cancelled, "watch", self._watch_store)
         self.tasks.start_soon(self._drills.start)
         self.tasks.start_soon(run_until_cancelled, "runs", self._execute_operations)

@@ -55,6 +55,7 @@ from hasys.store.snapshot_scheduler import SnapshotScheduler
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
 from hasys.store.witness_jobs import WitnessJobRunner
+from hasys.util import disk_reserve
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.certificate_validity import read_key_generation
 from hasys.util.files import replace_file
@@ -147,7 +148,14 @@ class Store:
             **({"site recovery": self._raise_if_takeover_scheduled} if can_take_over else {}),
             "liveness": self._report_readiness_and_liveness,
             **({"jobs": self._jobs.run} if self._jobs else {}),
+            **({"disk reserve": self._maintain_disk_reserve} if self._jobs and not self._shared_ports else {}),
         }
+
+    async def _maintain_disk_reserve(self) -> None:
+        """Do on a witness what the guard does on a node."""
+        while True:
+            await asyncio.sleep(disk_reserve.REPLENISH_SECONDS)
+            await asyncio.to_thread(disk_reserve.replenish, self.config.data_dir, disk_reserve.DATA_RESERVE_BYTES)
 
     async def _report_readiness_and_liveness(self) -> None:
         """Tell systemd or the supervisor that the API is ready, and then that the event loop is still running."""

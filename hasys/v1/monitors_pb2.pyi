@@ -1172,6 +1172,7 @@ class NodeFigures(_message.Message):
     LINKS_DOWN_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
     CONNECTIONS_FIELD_NUMBER: _builtins.int
+    STATE_DISK_FIELD_NUMBER: _builtins.int
     CODES_FIELD_NUMBER: _builtins.int
     cpu: _builtins.float
     """The usage of all processors, in percent."""
@@ -1226,6 +1227,10 @@ class NodeFigures(_message.Message):
     def connections(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConnectionFigures]:
         """One entry for each virtual IP with tickle ACKs that the node can hold."""
 
+    @_builtins.property
+    def state_disk(self) -> Global___DiskSpace:
+        """The file system of the node's data directory."""
+
     def __init__(
         self,
         *,
@@ -1245,15 +1250,50 @@ class NodeFigures(_message.Message):
         links_down: _abc.Iterable[_builtins.str] | None = ...,
         volumes: _abc.Mapping[_builtins.str, Global___VolumeFigures] | None = ...,
         connections: _abc.Iterable[Global___ConnectionFigures] | None = ...,
+        state_disk: Global___DiskSpace | None = ...,
         codes: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "host", b"host", "time", b"time"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "host", b"host", "state_disk", b"state_disk", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "codes", b"codes", "connections", b"connections", "cpu", b"cpu", "disk", b"disk", "host", b"host", "interfaces", b"interfaces", "links_down", b"links_down", "memory", b"memory", "monitors", b"monitors", "own", b"own", "processes", b"processes", "seen", b"seen", "time", b"time", "traffic", b"traffic", "unable", b"unable", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "codes", b"codes", "connections", b"connections", "cpu", b"cpu", "disk", b"disk", "host", b"host", "interfaces", b"interfaces", "links_down", b"links_down", "memory", b"memory", "monitors", b"monitors", "own", b"own", "processes", b"processes", "seen", b"seen", "state_disk", b"state_disk", "time", b"time", "traffic", b"traffic", "unable", b"unable", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NodeFigures: _TypeAlias = NodeFigures  # noqa: Y015
+
+@_typing.final
+class DiskSpace(_message.Message):
+    """Describes the free space of a file system. The space that hasys has reserved does not count as free."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PATH_FIELD_NUMBER: _builtins.int
+    FREE_BYTES_FIELD_NUMBER: _builtins.int
+    TOTAL_BYTES_FIELD_NUMBER: _builtins.int
+    FREE_INODES_FIELD_NUMBER: _builtins.int
+    TOTAL_INODES_FIELD_NUMBER: _builtins.int
+    path: _builtins.str
+    free_bytes: _builtins.int
+    total_bytes: _builtins.int
+    free_inodes: _builtins.int
+    total_inodes: _builtins.int
+    """0 if the file system has no fixed number of inodes."""
+    def __init__(
+        self,
+        *,
+        path: _builtins.str = ...,
+        free_bytes: _builtins.int = ...,
+        total_bytes: _builtins.int = ...,
+        free_inodes: _builtins.int = ...,
+        total_inodes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["free_bytes", b"free_bytes", "free_inodes", b"free_inodes", "path", b"path", "total_bytes", b"total_bytes", "total_inodes", b"total_inodes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DiskSpace: _TypeAlias = DiskSpace  # noqa: Y015
 
 @_typing.final
 class ConnectionFigures(_message.Message):

@@ -106,9 +106,11 @@ VISIBLE_FIELDS: Mapping[str, Fields] = {
     "GuardView": Fields("armed watchdog lag", shared_text="message"),
     "WayView": Fields("node network large since"),
     "NodeFigures": Fields(
-        "cpu memory processes traffic monitors host time own addresses seen disk interfaces links_down connections",
+        "cpu memory processes traffic monitors host time own addresses seen disk interfaces links_down connections "
+        "state_disk",
         by_group="unable", by_resource="volumes",
     ),
+    "DiskSpace": Fields("path free_bytes total_bytes free_inodes total_inodes"),
     "TrafficFigures": Fields("received sent"),
     "DiskFigures": Fields("read written"),
     "MonitorFigure": Fields("group name value unit"),
@@ -166,6 +168,8 @@ PUBLIC_MESSAGES: Mapping[str, str] = {
     "maintenance.requested_by": "actor",
     "placement.operation_by": "command actor",
     "node_status.certificate_expiring": "date",
+    "disk_space.low": "size path",
+    "disk_space.few_inodes": "count path",
     "node_status.path_fault": "addresses",
     "peer_replacement.hint": "peer address node",
     **dict.fromkeys((

@@ -267,6 +267,20 @@ ALL_METRICS = (
         _make_node_reader(lambda n: n.figures.memory / 100, "figures"),
     ),
     Metric(
+        "hasys_node_state_disk_free_bytes",
+        G,
+        ("node",),
+        "The free space on the disk of the data directory, without the reserve of hasys.",
+        lambda s: (((n.name,), float(d.free_bytes)) for n in s.nodes if (d := n.figures.state_disk).total_bytes),
+    ),
+    Metric(
+        "hasys_node_state_disk_free_inodes",
+        G,
+        ("node",),
+        "The free inodes on the disk of the data directory, if their number is limited.",
+        lambda s: (((n.name,), float(d.free_inodes)) for n in s.nodes if (d := n.figures.state_disk).total_inodes),
+    ),
+    Metric(
         "hasys_node_processes",
         G,
         ("node",),

@@ -26,6 +26,7 @@ from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
 from hasys.model.detection import detection_seconds
+from hasys.model.disk_space import describe_shortage
 from hasys.model.farm_names import node_of
 from hasys.model.message_codes import Code
 from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fault
@@ -233,10 +234,14 @@ class StatusBuilder:
         message = message or (self._engine.status().message if name == self._name else "")
         if not message and (warning := _certificate_warning(node.status, protobuf_time_conversion.now().ToSeconds())):
             message, result.message_code = warning, Code.CERTIFICATE_EXPIRING
-        set_prose(result, message=message, networks=networks)
         metrics = self.metrics.get(name)
         if metrics is not None and not condition.is_lost:
             result.figures.CopyFrom(metrics)
+            disk = metrics.state_disk
+            message = message or describe_shortage(
+                disk.path, disk.free_bytes, disk.total_bytes, disk.free_inodes, disk.total_inodes
+            )
+        set_prose(result, message=message, networks=networks)
         if info.runs_groups:
             self._add_guard_and_lease_status(result, info, facts.get(name, _NO_FACTS))
         return result

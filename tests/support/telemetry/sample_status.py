@@ -19,6 +19,7 @@ def sample_status() -> api.StatusResponse:
     n1.lease.CopyFrom(api.LeaseView(valid=True, epoch=3, remaining=duration(0.85)))
     n1.guard.CopyFrom(api.GuardView(armed=True, lag=duration(0.001)))
     n1.figures.CopyFrom(mpb.NodeFigures(cpu=12.5, memory=50.0, processes=210))
+    n1.figures.state_disk.CopyFrom(mpb.DiskSpace(free_bytes=50, total_bytes=100, free_inodes=5, total_inodes=10))
     n1.figures.traffic["eth0"].CopyFrom(mpb.TrafficFigures(received=1000.0, sent=10.0))
     n1.figures.connections.add(group="web", address="192.0.2.100", count=3)
     n1.figures.monitors.add(group="web", name="load", value=12.5, unit="%")
