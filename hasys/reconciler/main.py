@@ -44,6 +44,7 @@ from hasys.reconciler.groups.node_context import NodeContext
 from hasys.reconciler.groups.reconciler import GroupReconciler
 from hasys.reconciler.groups.role_follower import RoleFollower
 from hasys.reconciler.groups.supervision import SupervisionTracker
+from hasys.reconciler.guard.service_reporter import ServiceReporter
 from hasys.reconciler.host import boot_hook
 from hasys.reconciler.host.adoption_steps import AdoptionSteps
 from hasys.reconciler.host.boot_hook import run_common_start
@@ -241,7 +242,7 @@ class Agent(Components):
         )
         disk_space = DiskSpaceWatcher(self.config.data_dir, self.config.run_dir, self._record_node_event)
         self.metric_sources.append(disk_space.add_metrics)
-        self.start(disk_space)
+        self.start(disk_space, ServiceReporter(self, self.context.local_stops))
         self.tasks.start_soon(run_until_cancelled, "watch", self._watch_store)
         self.tasks.start_soon(self._drills.start)
         self.tasks.start_soon(run_until_cancelled, "runs", self._execute_operations)

@@ -182,12 +182,42 @@ async def merge_local_guard_status(status: api.StatusResponse, only: str = "") -
                 set_prose(group, reason=join_texts("; ", filter(None, (wait, get_prose(group, "reason")))))
         if agent is not None:
             agent.describe_held_groups(status)
+        for group in status.groups:
+            if fault := _explain_fault(node.name, group.name, guard_status, is_here=group.name in permitted_groups):
+                set_prose(group, reason=join_texts("; ", filter(None, (fault, get_prose(group, "reason")))))
+
+
+def _explain_fault(node: str, group: str, guard_status: Mapping[str, Any], *, is_here: bool) -> str:
+    """Return what the guard knows of a broken node, or of writes that wait, or "" if it knows of neither."""
+    if cause := guard_status.get("yielded", {}).get(group):
+        return msg("local_override.yielded", "{node} has stepped aside for its peer: {cause}", node=node, cause=cause)
+    peer_fault, gateway = guard_status.get("peer_fault", ""), guard_status.get("gateway", {})
+    if not is_here:
+        advice = msg(
+            "local_override.peer_broken",
+            "{cause}; if the group stays down, power that node off and run 'hasys recover' on {node}",
+            cause=peer_fault,
+            node=node,
+        )
+        return advice if peer_fault else ""
+    if group in gateway.get("awaiting_exclusion", ()):
+        return msg(
+            "local_override.writes_wait",
+            "replicated writes wait until the router's echoes prove that the other node cannot take over; if that "
+            "node is off, run 'hasys failover {group} --force --to {node}'",
+            group=group,
+            node=node,
+        )
+    write_error = gateway.get("write_error", "")
+    return join_texts("; ", filter(None, (guard_status.get("fault"), write_error, peer_fault)))
 
 
 def _explain_gateway_wait(node: str, group: str, guard_status: Mapping[str, Any]) -> str:
     """Return the rule of the ``gateway`` policy that keeps the node from starting the group, or "" if none does."""
     gateway = guard_status.get("gateway")
-    if not gateway or group in gateway["sole_owner"]:
+    if not gateway or group in gateway["sole_owner"] or guard_status.get("peer_fault"):
+        return ""
+    if group in guard_status.get("yielded", ()) and gateway["peer_heard"]:
         return ""
     if gateway["peer_heard"]:
         return msg(
@@ -258,6 +288,13 @@ async def _start_override(
     if is_farm and (farm_instance := instance_name(request.group, request.node)) not in permitted_groups:
         await guard.start_override(farm_instance, epoch, _format_override_cause(request))
     epoch = await guard.start_override(request.group, epoch, _format_override_cause(request))
+    if is_held:
+        return msg(
+            "local_override.continues_alone",
+            "{node} continues {group} without the other node",
+            node=request.node,
+            group=request.group,
+        )
     if request.group in permitted_groups:  # A farm: the other nodes no longer serve it.
         return msg(
             "local_override.farm_started",

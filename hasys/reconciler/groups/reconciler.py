@@ -174,6 +174,16 @@ class GroupReconciler:
         should_stop = group is not None and (group.status.assignment.stopped or self._is_stopped_locally)
         return self._has_reconciled and should_stop and not is_present
 
+    @property
+    def failure(self) -> str:
+        """Describes a vital resource that has failed, including during a retry, or is ""."""
+        is_supervised = self._context.get_supervision(self.name) is Supervision.NORMAL
+        if self._state is not GroupState.FAILED or not is_supervised:
+            return ""
+        down = ((name, runner) for name, runner in self._runners.items() if not runner.is_up)
+        name, runner = max(down, key=lambda item: item[1].has_given_up, default=("", None))
+        return "" if runner is None else concat(name, ": ", runner.driver.condition.message)
+
     def _update_monitor_suspension(self) -> None:
         """Suspend the monitors together with supervision, and resume them once the stopped services are back."""
         supervision = self._context.get_supervision(self.name) if self._is_running else Supervision.NORMAL

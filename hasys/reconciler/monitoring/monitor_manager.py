@@ -17,7 +17,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
-from hasys.model.coded_messages import msg
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import farm_of
 from hasys.model.value_class import value_class
@@ -148,6 +148,21 @@ class MonitorManager:
                 elif running.task.verdict.action is FailureAction.FAILOVER:
                     return True
         return False if is_known else None
+
+    def describe_failover_demand(self, group: str) -> str:
+        """Return the result of a monitor that says that the group must not run on this node, or ""."""
+        for name in self._deps.cache.monitors(group):
+            if (verdict := self._verdict_of(group, name)) and verdict.action is FailureAction.FAILOVER:
+                return concat(name, ": ", verdict.message)
+        return ""
+
+    def is_ok(self, group: str, name: str) -> bool:
+        """Return whether a monitor runs on this node and succeeds."""
+        return (verdict := self._verdict_of(group, name)) is not None and verdict.state is MonitorState.OK
+
+    def _verdict_of(self, group: str, name: str) -> Verdict | None:
+        running = self._running.get((group, name))
+        return running.task.verdict if running is not None and running.task is not None else None
 
     async def run(self) -> None:
         """Send live metrics to the leader until cancelled."""

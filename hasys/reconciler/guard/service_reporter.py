@@ -1,0 +1,85 @@
+"""Tell the guard of a pair what it needs to pass failed groups to the peer without a leader."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+
+import anyio
+
+from hasys.config import TAKEOVER_POLICIES
+from hasys.guard.service_report import ServiceReport
+from hasys.model.farm_names import farm_of, is_instance
+from hasys.reconciler.components import Components
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+INTERVAL_SECONDS = 1.0
+
+
+class ServiceReporter:
+    """Keeps the :class:`ServiceReport` of this node up to date."""
+
+    def __init__(self, agent: Components, local_stops: Collection[str]) -> None:
+        self._agent, self._local_stops = agent, local_stops
+
+    async def run(self) -> None:
+        """Write each change until cancelled."""
+        written = None
+        while True:
+            report = self.build_report() if self._agent.policy.mode.policy in TAKEOVER_POLICIES else ServiceReport()
+            if report != written:
+                try:
+                    report.write(self._agent.config.run_dir)
+                    written = report
+                except OSError as error:
+                    log.debug("cannot write the report for the guard: %s", error)
+            await anyio.sleep(INTERVAL_SECONDS)
+
+    def build_report(self) -> ServiceReport:
+        agent, groups = self._agent, self._agent.cache.groups
+        causes = {
+            name: reconciler.failure or agent.monitors.describe_failover_demand(name)
+            for name, reconciler in agent.groups.items()
+            if name in groups
+        }
+        failures = {name: cause for name, cause in causes.items() if cause and _fails_over(groups[name])}
+        companions = {
+            name: frozenset(other for other in groups if self._anchor_of(other) == self._anchor_of(name))
+            for name in failures
+        }
+        ready = (farm_of(name) for name, cause in causes.items() if not cause and self._could_start(name))
+        unreplicated = (name for name in groups if not self._may_have_replicas(name))
+        return ServiceReport(
+            failures, companions, frozenset(ready), frozenset(self._local_stops), frozenset(unreplicated)
+        )
+
+    def _may_have_replicas(self, group: str) -> bool:
+        resources = self._agent.cache.resources(group).values()
+        is_replicated = any(isinstance(item, pb.PostgreSQL | pb.ReplicatedDirectory) for item in resources)
+        return is_replicated or group in self._agent.held_groups
+
+    def _could_start(self, group: str) -> bool:
+        agent = self._agent
+        # Without a leader, nothing records that a DRBD replica was left behind.
+        has_volume = any(isinstance(item, pb.ReplicatedVolume) for item in agent.cache.resources(group).values())
+        gates = agent.cache.groups[group].spec.failover.gates
+        has_problem = group in agent.readiness.problems or group in agent.roles.problems
+        return not (has_problem or has_volume) and all(agent.monitors.is_ok(group, gate) for gate in gates)
+
+    def _anchor_of(self, name: str) -> str:
+        """Return the group at the end of the chain of ``withGroup`` rules."""
+        groups = self._agent.cache.groups
+        for _ in groups:
+            if (anchor := groups[name].spec.placement.with_group) not in groups:
+                break
+            name = anchor
+        return name
+
+
+def _fails_over(group: pb.Group) -> bool:
+    has_standby = is_instance(group.metadata.name) or (
+        len(group.spec.nodes) > 1 and len(group.status.directories.members) != 1
+    )
+    return has_standby and group.spec.failover.mode == pb.Failover.Auto and not group.status.paused

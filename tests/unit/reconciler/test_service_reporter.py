@@ -1,0 +1,34 @@
+"""Test what the agent of a pair tells its guard about failed groups."""
+
+from types import SimpleNamespace
+
+from hasys.reconciler.guard.service_reporter import ServiceReporter
+from hasys.v1 import objects_pb2 as pb
+
+
+def test_report_lists_failures_with_their_companions_and_the_groups_that_could_start():
+    specs = {
+        "db": {},
+        "app": {"placement": {"with_group": "db"}},
+        "web": {},
+        "manual": {"failover": {"mode": "Manual"}},
+        "gated": {"failover": {"gates": ["ping"]}},
+        "drbd": {},
+        "incomplete": {},
+    }
+    nodes, resources = [{"name": "n1"}, {"name": "n2"}], {"db": pb.PostgreSQL(), "drbd": pb.ReplicatedVolume()}
+    agent = SimpleNamespace(
+        cache=SimpleNamespace(
+            groups={name: pb.Group(spec={"nodes": nodes, **spec}) for name, spec in specs.items()},
+            resources=lambda name: {name: resources.get(name, pb.Application())},
+        ),
+        groups={name: SimpleNamespace(failure="exited" * (name in ("app", "manual"))) for name in specs},
+        monitors=SimpleNamespace(describe_failover_demand=lambda name: "503" * (name == "web"), is_ok=lambda *_: False),
+        readiness=SimpleNamespace(problems={"incomplete": "no program"}),
+        roles=SimpleNamespace(problems={}),
+        held_groups=set(),
+    )
+    report = ServiceReporter(agent, ()).build_report()
+    assert report.failures == {"app": "exited", "web": "503"}
+    assert report.companions == {"app": {"app", "db"}, "web": {"web"}}
+    assert report.ready == specs.keys() - report.unreplicated == {"db"}
