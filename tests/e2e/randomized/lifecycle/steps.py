@@ -190,7 +190,7 @@ def forced_failover(world: World, rng: Random) -> None:
         world.losses.append(AnnouncedLoss(workload.name, world.in_sync_at - 60, time.time()))
 
 
-@_step(2, lambda world: _is_intact(world) and not world.topology.witness)
+@_step(2, lambda world: _is_intact(world) and not world.topology.tiebreaker)
 def manual_failover(world: World, rng: Random) -> None:
     """Power off one of two nodes, and move its groups as the manual describes."""
     restore(world, rng)
@@ -287,7 +287,7 @@ def _is_primary_site_serving(world: World) -> bool:
 
 @_step(4, lambda world: world.topology.has_dr_site and _has_terminal(world))
 def site_move(world: World, rng: Random) -> None:
-    _move_site(world, _terminal(world, rng), rng.choice((DR_SITE, "n1", "n2")))
+    move_site(world, _terminal(world, rng), rng.choice((DR_SITE, "n1", "n2")))
 
 
 @_step(4, _is_primary_site_serving)
@@ -303,7 +303,7 @@ def disaster(world: World, rng: Random) -> None:
     world.unreportable.update(workload.name for workload in world.workloads if not workload.is_replicated)
     _power_on(world, rng.sample(home, len(home)))
     eventually(lambda: _members_not_ready(world.status(DR_NODE)), "the first site did not rejoin")
-    _move_site(world, DR_NODE, rng.choice(("n1", "n2")))
+    move_site(world, DR_NODE, rng.choice(("n1", "n2")))
     observe(world)
     restore(world, rng)
 
@@ -347,7 +347,7 @@ def _recover_at_dr_site(world: World) -> None:
         world.losses.append(AnnouncedLoss(group, after, time.time()))
 
 
-def _move_site(world: World, terminal: str, destination: str) -> None:
+def move_site(world: World, terminal: str, destination: str) -> None:
     world.command(terminal, "site", "move", destination, "--yes", "--stop-time", "60s", "--timeout", "90s", timeout=400)
 
 
@@ -375,7 +375,7 @@ def _repair(world: World) -> str:
     if cluster["rival"] or cluster["heir"]:
         return f"the sites disagree: {cluster}"
     if cluster["behind"]:
-        _move_site(world, terminal, cluster["home"] or "n1")
+        move_site(world, terminal, cluster["home"] or "n1")
         return "some members are behind"
     for node in sorted(world.drained):
         if not world.command(terminal, "undrain", node).status:

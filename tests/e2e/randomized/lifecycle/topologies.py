@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 DR_NODE, DR_SITE = "dr1", "busan"
+ROUTER, ARBITER = "router", "arbiter"
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,6 +17,12 @@ class Topology:
     observers: tuple[str, ...] = ()
     options: tuple[str, ...] = ()
     profile: str = "default"
+    device: str = ""
+    """The tiebreaker of a pair: :data:`ROUTER`, :data:`ARBITER`, or none."""
+
+    @property
+    def tiebreaker(self) -> str:
+        return self.witness or self.device
 
     @property
     def has_dr_site(self) -> bool:
@@ -34,5 +41,9 @@ TOPOLOGIES = {
         Topology("two-nodes", witness=None, options=("--policy", "safe")),
         Topology("dr-site", observers=(DR_NODE,), options=("--site", f"{DR_NODE}={DR_SITE}")),
         Topology("three-sites", options=("--site", f"n2={DR_SITE}", "--site", "w=daejeon")),
+        Topology("gateway", witness=None, device=ROUTER),
+        Topology("arbiter", witness=None, device=ARBITER),
     )
 }
+STEP_TOPOLOGIES = ("witness", "two-nodes", "dr-site", "three-sites")
+EPISODE_TOPOLOGIES = ("witness", "gateway", "arbiter", "dr-site")

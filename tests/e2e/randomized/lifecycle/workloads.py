@@ -37,6 +37,13 @@ class Write:
     acknowledged: float
 
 
+def recent_acknowledgements(log: Path) -> list[float]:
+    """Return the times at the end of a client's log, which cover five minutes or more."""
+    with log.open("rb") as file:
+        file.seek(max(0, log.stat().st_size - (128 << 10)))
+        return [float(line.split()[2]) for line in file.read().split(b"\n")[1:-1]]
+
+
 class Workload(ABC):
     """A group, its data, and the record of the writes that were acknowledged to its clients."""
 
@@ -44,6 +51,8 @@ class Workload(ABC):
     """The name of the group."""
     host: int
     """The last part of its virtual IP. At a DR site it is ten higher."""
+    program: str
+    """The main process of the service, as a role for ``Machine.processes``."""
     is_replicated = True
     is_lossless = True
     """If False, a fault may lose the writes around it, and no quarantine keeps what a command gives up."""
@@ -103,9 +112,20 @@ class Workload(ABC):
 
     def start_clients(self) -> None:
         for index, (site, address) in enumerate(self.addresses.items(), start=1):
-            self._logs[site].touch()
-            arguments = ("write", str(self._logs[site]), str(index * NUMBERS_PER_WRITER), self.url(address))
-            self.cluster.lab.client.spawn(sys.executable, "-P", client.__file__, *arguments)
+            self.start_client(self._logs[site], address, index)
+
+    def start_client(self, log: Path, address: str, index: int = 1) -> None:
+        log.touch()
+        arguments = ("write", str(log), str(index * NUMBERS_PER_WRITER), self.url(address))
+        self.cluster.lab.client.spawn(sys.executable, "-P", client.__file__, *arguments)
+
+    def install_unclustered(self, machine: Machine) -> Sequence[str]:
+        """Install the service on a server without hasys, and return the command that runs it."""
+        raise LabError(f"the workload {self.name} has no control")
+
+    def acknowledgements(self) -> list[float]:
+        """Return the times of the recent acknowledgements at all sites, in order."""
+        return sorted(moment for log in self._logs.values() for moment in recent_acknowledgements(log))
 
     def writes(self, site: str | None = None) -> dict[int, Write]:
         """Return the acknowledged writes of the client of one site, or of all clients."""
@@ -139,6 +159,11 @@ class _Files(Workload):
     """A file server on some kind of storage."""
 
     path: str
+    program = fileserver.__file__
+
+    def install_unclustered(self, machine: Machine) -> Sequence[str]:
+        machine.run("mkdir", str(machine.disk / self.name))
+        return sys.executable, "-IS", self.program, str(machine.disk / self.name), str(7000 + self.host)
 
     def url(self, address: str) -> str:
         return f"files://{address}:{7000 + self.host}"
@@ -253,7 +278,7 @@ class Volume(_Files):
 class PostgreSQL(Workload):
     """A PostgreSQL server with streaming replication."""
 
-    name, host = "postgresql", 103
+    name, host, program = "postgresql", 103, "postgres"
     is_tracked = False  # Its server runs on every node.
 
     def replicas(self, status: Status) -> dict[str, str]:
@@ -262,8 +287,23 @@ class PostgreSQL(Workload):
     def prepare(self) -> None:
         for name in self.nodes:
             database.install(self.cluster.machine(name), starts=name == "n1")
+        self._create_table(self.cluster.machine("n1"))
+
+    def install_unclustered(self, machine: Machine) -> Sequence[str]:
+        version = database.version()
+        settings = f"/etc/postgresql/{version}/main"
+        database.install(machine)
+        self._create_table(machine)
+        machine.run("tee", "-a", f"{settings}/pg_hba.conf", feed="host all all 10.77.0.0/24 scram-sha-256\n")
+        self.control(machine, "stop")
+        return (
+            "setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "env", "-C", "/",
+            str(database.PROGRAMS / version / "bin" / "postgres"), "-D", settings, "-h", "*", "-k", "",
+        )  # fmt: skip
+
+    def _create_table(self, machine: Machine) -> None:
         self.sql(
-            self.cluster.machine("n1"),
+            machine,
             "alter role postgres password 'lab'; create table journal (n bigint primary key);"
             f" insert into journal select generate_series({INITIAL[0]}, {INITIAL[-1]})",
         )
@@ -315,7 +355,7 @@ class PostgreSQL(Workload):
 class Promotable(Workload):
     """Redis under its promotable OCF agent, which replicates asynchronously."""
 
-    name, host = "promotable", 105
+    name, host, program = "promotable", 105, "redis-server"
     is_tracked = is_lossless = False
 
     def prepare(self) -> None:
@@ -345,5 +385,5 @@ VARIANTS: dict[str, type[Workload]] = {"write-back": WriteBackDirectory}
 
 
 def is_supported(workload: str, topology: Topology) -> bool:
-    """Return False for the combinations that ``hasys apply`` refuses, because they need a third vote."""
-    return workload not in (PostgreSQL.name, Promotable.name) or topology.witness is not None
+    """Return False for the workloads that need a third vote or a tiebreaker, if the topology has none."""
+    return bool({Promotable.name: topology.witness, PostgreSQL.name: topology.tiebreaker}.get(workload, True))

@@ -11,12 +11,18 @@ from pathlib import Path
 
 from hasys.lab.cluster import group_of
 from hasys.lab.feed import Status
+from hasys.lab.instruments import Watch
 from hasys.lab.shell import LabError
-from tests.e2e.randomized.lifecycle.topologies import Topology
+from tests.e2e.randomized.lifecycle.control import Control
+from tests.e2e.randomized.lifecycle.topologies import ARBITER, ROUTER, Topology
 from tests.e2e.randomized.lifecycle.workloads import VARIANTS, WORKLOADS, Workload, is_supported
+from tests.support.lab.arbiter_disk import ArbiterDisk
 from tests.support.lab.commands import CommandResult, run_hasys
+from tests.support.lab.faults import clocks
+from tests.support.lab.faults.machines import FaultLab
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.manager import Manager
+from tests.support.lab.router import GATEWAY_OPTIONS, Router
 
 EXPORTS = Path("/run/exports")
 """Where a node exports its quarantine entries. Each machine of the lab has its own /run."""
@@ -42,6 +48,13 @@ class World:
     log: Callable[[str], None]
     unsupported: frozenset[str] = frozenset()
     """The steps that these machines cannot run."""
+    router: Router | None = None
+    arbiter: ArbiterDisk | None = None
+    watch: Watch | None = None
+    controls: dict[str, Control] = field(default_factory=dict)
+    """The unclustered twin of each node."""
+    outages: list[str] = field(default_factory=list)
+    """The episodes in which hasys was less available than the control."""
     isolated: set[str] = field(default_factory=set)
     """The members that a partition separates from the others."""
     drained: set[str] = field(default_factory=set)
@@ -155,14 +168,27 @@ class World:
 
 
 @contextmanager
-def running_world(topology: Topology, kinds: Sequence[str], log: Callable[[str], None]) -> Iterator[World]:
-    """Start a cluster with one group for each of ``kinds`` that the topology supports, and their clients."""
-    with Lab() as lab:
+def running_world(
+    topology: Topology, kinds: Sequence[str], log: Callable[[str], None], *, with_controls: bool = False
+) -> Iterator[World]:
+    """Start a cluster with one group for each of ``kinds`` that the topology supports, and their clients.
+
+    Episodes of lasting faults need ``with_controls``.
+    """
+    with FaultLab() if with_controls else Lab() as lab:
+        router, arbiter, options = None, None, topology.options
+        if topology.device == ROUTER:
+            router, options = Router(lab), (*options, *GATEWAY_OPTIONS)
+        elif topology.device == ARBITER:
+            arbiter = ArbiterDisk(lab.record.data / "arbiter.img")
+            lab.on_close(arbiter.close)
+            options = (*options, "--policy", "arbiter", "--arbiter", arbiter.device["n1"])
         cluster = Cluster(
-            lab, witness=topology.witness, observers=topology.observers, profile=topology.profile,
-            options=topology.options,
-        )  # fmt: skip
-        cluster.start()
+            lab, witness=topology.witness, observers=topology.observers, profile=topology.profile, options=options
+        )
+        if arbiter:
+            arbiter.configure_nodes(cluster)
+        cluster.start(prefix=clocks.boot_prefix(lab) if with_controls else ())
         workloads = [(WORKLOADS | VARIANTS)[kind](cluster, topology) for kind in kinds if is_supported(kind, topology)]
         for workload in workloads:
             workload.prepare()
@@ -170,4 +196,8 @@ def running_world(topology: Topology, kinds: Sequence[str], log: Callable[[str],
         cluster.apply("".join(workload.manifest() for workload in workloads))
         for workload in workloads:
             workload.start_clients()
-        yield World(cluster, topology, workloads, Manager(cluster), log)
+        world = World(cluster, topology, workloads, Manager(cluster), log, router=router, arbiter=arbiter)
+        if with_controls:
+            world.controls = {node: Control(cluster, node, workloads) for node in cluster.nodes}
+            world.watch = lab.watch([address for w in workloads for address in w.addresses.values()], cluster.nodes)
+        yield world

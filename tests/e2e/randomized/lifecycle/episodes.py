@@ -1,0 +1,173 @@
+"""An episode: faults that stay are added one by one and then repaired, and hasys is compared with the control."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from random import Random
+
+from hasys.util.waiting import Attempts
+from tests.e2e.randomized.lifecycle import availability, checks, faults, steps
+from tests.e2e.randomized.lifecycle.availability import DEFICIT_SECONDS, RECOVERY_SECONDS, Damage, Situation
+from tests.e2e.randomized.lifecycle.faults import Injection
+from tests.e2e.randomized.lifecycle.topologies import DR_NODE, DR_SITE
+from tests.e2e.randomized.lifecycle.workloads import Workload
+from tests.e2e.randomized.lifecycle.world import AnnouncedLoss, World
+
+OBSERVATION_SECONDS = 15.0
+"""The shortest observation of a fault. A fence that follows the agent's grace time falls within it."""
+ABSENCE_SECONDS = 80.0
+"""The time after which three voters have adapted to the loss of one. An earlier second loss counts as simultaneous."""
+_STEADY_SECONDS = 4.0
+_MAX_OBSERVATION_SECONDS = 150.0
+
+
+class Episode:
+    """Runs once. An outage is recorded in ``world.outages``, so that the run goes on. Other violations end it."""
+
+    def __init__(self, world: World, rng: Random, injections: Sequence[Injection]) -> None:
+        self._world, self._rng, self._injections = world, rng, injections
+        self._damage: dict[str, Damage] = {}
+        self._holders: dict[str, str] = {}
+        """The node that last served each group."""
+        self._faults = ExitStack()
+
+    def run(self) -> None:
+        world, began = self._world, time.monotonic()
+        self._gather_groups()
+        with self._faults:
+            for number, injection in enumerate(self._injections, start=1):
+                if not self._add(injection, is_last=number == len(self._injections)):
+                    break
+            world.log("  repair")
+        self._damage.clear()
+        if down := self._compare(time.time(), _STEADY_SECONDS):
+            self._report(f"{down} stayed down after the repair")
+        # The manager cannot see that writes are slow or fail inside a service that keeps running.
+        world.unreportable.update(workload.name for workload in world.workloads)
+        steps.restore(world, self._rng)
+        assert world.watch
+        world.watch.assert_never_two(began)
+
+    def _gather_groups(self) -> None:
+        """Bring all groups to one node of the first site, so that the roles have one meaning."""
+        world = self._world
+        if (status := world.leading_status()) and status["cluster"]["home"] == DR_SITE:
+            steps.move_site(world, DR_NODE, "n1")
+            steps.restore(world, self._rng)
+        actives = {workload.name: world.active(workload.name) for workload in world.workloads}
+        node = "n2" if set(actives.values()) == {"n2"} else "n1"
+        for group in (group for group, active in actives.items() if active != node):
+            world.command(node, "switchover", group, "--to", node, "--timeout", "90s")
+            steps.restore(world, self._rng)
+        self._holders = {group: world.cluster.wait_settled(group) for group in actives}
+        checks.eventually(self._silent_controls, "the controls did not serve")
+
+    def _silent_controls(self) -> str:
+        pairs = ((control, w) for control in self._world.controls.values() for w in self._world.workloads)
+        return ", ".join(f"{w.name} on {c.machine.name}" for c, w in pairs if not _is_steady(c.acknowledgements(w)))
+
+    def _add(self, injection: Injection, *, is_last: bool) -> bool:
+        """Inject one more fault, and return whether hasys has kept the rule."""
+        world, fault, holders, before = self._world, injection.fault, dict(self._holders), dict(self._damage)
+        active = holders[world.workloads[0].name]
+        members = active, availability.other_node(active), world.topology.tiebreaker, DR_NODE
+        names = [members[faults.TARGETS.index(target)] for target in injection.targets]
+        world.log(f"  {injection} ({', '.join(names)})")
+        since, pids = time.time(), self._service_pids()
+        self._faults.enter_context(fault.inject(world, names))
+        self._damage |= {name: max(fault.damage, before.get(name, Damage.NONE)) for name in names}
+        self._damage |= {name: Damage.SERVER for name in world.cluster.members if name not in world.powered()}
+        must_adapt = world.topology.witness and fault.damage and not is_last
+        if down := self._compare(since, ABSENCE_SECONDS if must_adapt else OBSERVATION_SECONDS):
+            situations = (Situation(world.topology, holders[group], before, self._damage) for group in down)
+            cases = {fault.listed_case or situation.listed_case() for situation in situations}
+            if None in cases:
+                return self._report(f"{down} did not serve for {DEFICIT_SECONDS:g} s while the control did")
+            world.log(f"    listed: {', '.join(case.value for case in cases if case)}")
+            if problem := self._recover(down):
+                return self._report(problem)
+        if fault.keeps_processes and self._service_pids() != pids:
+            return self._report(f"the services were restarted: {pids} became {self._service_pids()}")
+        if all(_is_steady(workload.acknowledgements()) for workload in world.workloads):
+            checks.check_data(world, checks.check_status(world))
+        return True
+
+    def _compare(self, since: float, seconds: float) -> list[str]:
+        """Observe for at least ``seconds``, until the outcome is clear. Return the groups that broke the rule."""
+        world, earliest_end = self._world, time.time() + seconds
+        nodes = {workload.name: self._surviving_node(self._holders[workload.name]) for workload in world.workloads}
+        deficits: dict[str, float] = {}
+
+        def is_decided(workload: Workload) -> bool:
+            control, own = world.controls[nodes[workload.name]].acknowledgements(workload), workload.acknowledgements()
+            deficits[workload.name] = availability.deficit(control, own, since)
+            is_control_down = max(control, default=0.0) < time.time() - OBSERVATION_SECONDS and bool(self._damage)
+            is_settled = time.time() >= earliest_end and (_is_steady(own) or is_control_down)
+            return is_settled or deficits[workload.name] >= DEFICIT_SECONDS
+
+        for _ in Attempts(_MAX_OBSERVATION_SECONDS, 0.5):
+            if all([*map(is_decided, world.workloads)]):
+                break
+        self._update_holders()
+        for workload in world.workloads:
+            state = (
+                f"serves on {self._holders[workload.name]}" if _is_steady(workload.acknowledgements()) else "is down"
+            )
+            world.log(f"    {workload.name} {state}; only the control served for {deficits[workload.name]:.1f} s")
+        return [group for group, behind in deficits.items() if behind >= DEFICIT_SECONDS]
+
+    def _surviving_node(self, preferred: str, limit: Damage = Damage.SERVER) -> str:
+        nodes = (preferred, *self._world.cluster.nodes)
+        return next((node for node in nodes if self._damage.get(node, Damage.NONE) < limit), preferred)
+
+    def _update_holders(self) -> None:
+        assert self._world.watch
+        for workload in self._world.workloads:
+            for address in workload.addresses.values():
+                for node, probes in self._world.watch.asked(address, time.monotonic() - 1).items():
+                    if any(probe.received for probe in probes):
+                        self._holders[workload.name] = node
+
+    def _service_pids(self) -> Mapping[str, list[int]]:
+        machine = self._world.cluster.machine
+        return {w.name: machine(self._holders[w.name]).processes(w.program) for w in self._world.workloads}
+
+    def _recover(self, groups: Sequence[str]) -> str:
+        """Do what an administrator does in a listed case, and describe what has failed."""
+        world, node = self._world, self._surviving_node(self._holders[groups[0]], Damage.HASYS)
+        broken = [name for name in world.powered() if self._damage.get(name) and name != node]
+        self._faults.enter_context(faults.away(world, broken))  # The command asks to confirm that they are off.
+        command = ("recover", "--config", world.config(node))
+        plan = world.command(node, *command, "--dry-run", "-o", "json")
+        if not plan.out.startswith("{"):
+            return f"hasys recover has no plan: {plan.err}"
+        risks = [(step, risk) for step in json.loads(plan.out)["steps"] for risk in step["risks"]]
+        at_risk = {risk.get("group") or step["group"] for step, risk in risks if risk["kind"].endswith("Loss")}
+        accept = ["--accept-loss"] if any(risk["kind"] == "DataLoss" for _, risk in risks) else []
+        began = time.time()
+        # A replica at another site lags by up to two batches.
+        world.losses += [AnnouncedLoss(group, world.in_sync_at - 60, began) for group in at_risk]
+        if (result := world.command(node, *command, "--yes", *accept)).status:
+            return f"hasys recover failed: {result.err}"
+        self._compare(time.time(), _STEADY_SECONDS)
+        for workload in (workload for workload in world.workloads if workload.name in groups):
+            times = workload.acknowledgements()
+            if not (_is_steady(times) and any(began < moment <= began + RECOVERY_SECONDS for moment in times)):
+                return f"{workload.name} did not serve within {RECOVERY_SECONDS:g} s of hasys recover"
+        return ""
+
+    def _report(self, problem: str) -> bool:
+        world = self._world
+        world.outages.append(f"--fault {','.join(map(str, self._injections))}: {problem}")
+        world.log(f"OUTAGE: {world.outages[-1]}")
+        if (node := self._surviving_node("n1", Damage.VOTE)) in world.powered():
+            world.log(f"{node}# hasys status\n{world.output(node, 'status')}")
+        return False
+
+
+def _is_steady(acknowledgements: Sequence[float]) -> bool:
+    now = time.time()
+    return availability.has_served(acknowledgements, now - _STEADY_SECONDS, now)

@@ -1,0 +1,237 @@
+"""The named faults of the comparison with a control. Each hits a member and its twin in the same way."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+
+from hasys.lab.machine import Machine
+from tests.e2e.randomized.lifecycle import fileserver
+from tests.e2e.randomized.lifecycle.availability import Damage, ListedCase, other_node
+from tests.e2e.randomized.lifecycle.steps import BOOT_SECONDS
+from tests.e2e.randomized.lifecycle.topologies import ARBITER, ROUTER, Topology
+from tests.e2e.randomized.lifecycle.world import World
+from tests.support.lab.faults import certificates, clocks, disks, memory, network, processes
+from tests.support.lab.faults.disks import DATA, SYSTEM
+
+TARGETS = ACTIVE, STANDBY, TIEBREAKER, REMOTE = "active", "standby", "tiebreaker", "dr"
+_NODES = ACTIVE, STANDBY, REMOTE
+_HOUR, _YEAR = 3600, 365 * 86400
+_SWITCH_BOOT_SECONDS = 60.0
+_ALONE_SECONDS = 20.0
+"""Long enough for the Active to drop a lost replica and to acknowledge writes alone."""
+_DEVICE_FAULTS = {ROUTER: ("away", "packet-loss", "rate-limit"), ARBITER: ("away",), "": ()}
+"""The faults of a tiebreaker that is not a member."""
+
+Injector = Callable[[World, Sequence[str]], AbstractContextManager[object]]
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A fault that stays for a block. An interruption, such as a stun, is over when the block begins."""
+
+    inject: Injector
+    damage: Damage = Damage.NONE
+    targets: tuple[str, ...] = TARGETS
+    listed_case: ListedCase | None = None
+    """The exception to the rule that the fault is by its definition."""
+    keeps_processes: bool = False
+    """Whether the services must have the same process IDs afterward."""
+
+
+@dataclass(frozen=True, slots=True)
+class Injection:
+    """A fault and the roles that it hits at one instant, written as ``away:standby+tiebreaker``."""
+
+    name: str
+    targets: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"{self.name}:{'+'.join(self.targets)}"
+
+    @property
+    def fault(self) -> Fault:
+        return FAULTS[self.name]
+
+    def is_possible(self, topology: Topology) -> bool:
+        if TIEBREAKER in self.targets and self.name not in _DEVICE_FAULTS.get(topology.tiebreaker, FAULTS):
+            return False
+        return (
+            (REMOTE not in self.targets or topology.has_dr_site)
+            and (self.name != "rate-limit" or topology.tiebreaker == ROUTER)
+            and (self.name != "memory-pressure" or memory.CONTROLLER.is_dir())
+        )
+
+
+def parse_episode(text: str) -> list[Injection]:
+    """Parse successive faults, such as ``away:standby,reboot``. Raises ``ValueError``."""
+    episode = []
+    for name, _, roles in (part.partition(":") for part in text.split(",")):
+        if name not in FAULTS:
+            raise ValueError(f"unknown fault {name!r}")
+        allowed = FAULTS[name].targets
+        episode.append(Injection(name, tuple(roles.split("+")) if roles else allowed[:1]))
+        if not set(episode[-1].targets) <= set(allowed):
+            raise ValueError(f"the targets of {name} are: {', '.join(allowed)}")
+    return episode
+
+
+def choose_episode(topology: Topology, rng: Random) -> list[Injection]:
+    """Choose one fault, the loss of two members at once, or a fault after a member has gone for good."""
+    single = [Injection(name, (target,)) for name, fault in FAULTS.items() for target in fault.targets]
+    single = [injection for injection in single if injection.is_possible(topology)]
+    losses = [injection for injection in single if injection.name == "away"]
+    kind = rng.choices(("single", "together", "successive"), (6, 1, 3))[0]
+    if kind == "single":
+        return [rng.choice(single)]
+    if kind == "together":
+        return [Injection("away", tuple(loss.targets[0] for loss in rng.sample(losses, 2)))]
+    first = rng.choice(losses)
+    gone = (STANDBY,) if first.targets == (ACTIVE,) else first.targets
+
+    def can_follow(second: Injection) -> bool:
+        # If hasys cannot run on the last node, only 'recover --standalone' helps, which needs systemd.
+        needs_systemd = gone == (STANDBY,) and second.targets == (ACTIVE,) and second.fault.damage is Damage.HASYS
+        return second.targets != gone and not second.fault.listed_case and not needs_systemd
+
+    return [first, rng.choice([*filter(can_follow, rng.choice((single, single, losses)))])]
+
+
+def _machines(world: World, names: Sequence[str]) -> list[Machine]:
+    """Return those of the named machines and their twins that are on."""
+    machines = [world.lab.machines[name] for name in names if name != ARBITER]
+    machines += [world.controls[name].machine for name in names if name in world.controls]
+    return [machine for machine in machines if machine.on]
+
+
+def _each(fault: Callable[..., AbstractContextManager[object]], *arguments: object, with_lab: bool = False) -> Injector:
+    @contextmanager
+    def inject(world: World, names: Sequence[str]) -> Iterator[None]:
+        with ExitStack() as stack:
+            for machine in _machines(world, names):
+                stack.enter_context(fault(*([world.lab] if with_lab else []), machine, *arguments))
+            yield
+
+    return inject
+
+
+def _hung_if_present(machine: Machine, role: str) -> AbstractContextManager[None]:
+    return processes.hung(machine, role) if machine.processes(role) else nullcontext()
+
+
+@contextmanager
+def away(world: World, names: Sequence[str]) -> Iterator[None]:
+    with ExitStack() as stack:
+        if world.router and ROUTER in names:
+            stack.callback(world.router.restore)
+        if world.arbiter and ARBITER in names:
+            world.arbiter.disconnect("n1", "n2")
+            stack.callback(world.arbiter.reconnect)
+        with processes.away(world.lab, *_machines(world, names)):
+            yield
+
+
+def _reboot(world: World, names: Sequence[str]) -> AbstractContextManager[None]:
+    with away(world, names):
+        time.sleep(BOOT_SECONDS)
+    return nullcontext()
+
+
+@contextmanager
+def _lone_boot(world: World, names: Sequence[str]) -> Iterator[None]:
+    """Cut the power of all members, and return it only to the named one."""
+    returning = _machines(world, names)
+    with away(world, world.cluster.members):
+        time.sleep(BOOT_SECONDS)
+        for machine in returning:
+            world.lab.power_on(machine.name)
+        yield
+
+
+@contextmanager
+def _outdated_replica(world: World, names: Sequence[str]) -> Iterator[None]:
+    """Let the Active write alone, and lose it before the Standby returns."""
+    with ExitStack() as stack:
+        with away(world, names):
+            time.sleep(_ALONE_SECONDS)
+            stack.enter_context(away(world, [other_node(names[0])]))
+        yield
+
+
+def _stun(seconds: float, world: World, names: Sequence[str]) -> AbstractContextManager[None]:
+    with processes.stunned(*_machines(world, names)):
+        time.sleep(seconds)
+    return nullcontext()
+
+
+def _switch_reboot(world: World, names: Sequence[str]) -> AbstractContextManager[None]:
+    with network.switch_off(world.lab):
+        time.sleep(_SWITCH_BOOT_SECONDS)
+    return nullcontext()
+
+
+@contextmanager
+def _rate_limit(world: World, names: Sequence[str]) -> Iterator[None]:
+    """Let the router drop every twentieth echo of each node. Unlike random loss, this leaves no long complete run."""
+    assert world.router
+    addresses = (world.cluster.machine(node).address() for node in world.cluster.nodes)
+    world.router.filter(" ".join(f"ip saddr {a} ip daddr {a} numgen inc mod 20 0 drop;" for a in addresses))
+    yield
+    world.router.restore()
+
+
+@contextmanager
+def _expired_certificate(world: World, names: Sequence[str]) -> Iterator[None]:
+    with ExitStack() as stack:
+        for name in names:
+            stack.enter_context(certificates.expired(world.cluster, name))
+        _reboot(world, names)  # An established connection outlives its certificate.
+        yield
+    _reboot(world, names)
+
+
+_PROCESSES = {
+    "store": ("store", Damage.VOTE, TARGETS),
+    "guard": ("guard", Damage.HASYS, _NODES),
+    "agent": ("agent", Damage.HASYS, _NODES),
+    "worker": ("hasys.directories", Damage.HASYS, _NODES),
+    "postgres": ("postgres", Damage.NONE, _NODES),
+    "fileserver": (fileserver.__file__, Damage.NONE, (ACTIVE,)),
+}
+"""For each process: its role for ``Machine.kill``, the damage if it can never start, and where it runs."""
+
+FAULTS: dict[str, Fault] = {
+    "away": Fault(away, Damage.SERVER),
+    "reboot": Fault(_reboot),
+    "blackout": Fault(lambda world, _: _reboot(world, world.cluster.members), targets=(ACTIVE,)),
+    "lone-boot": Fault(_lone_boot, targets=(ACTIVE, STANDBY), listed_case=ListedCase.ONE_SERVER),
+    "outdated-replica": Fault(_outdated_replica, targets=(STANDBY,), listed_case=ListedCase.OUTDATED),
+    "failing-disks": Fault(_each(disks.failing, SYSTEM, DATA, with_lab=True), Damage.SERVER),
+    "failing-system-disk": Fault(_each(disks.failing, SYSTEM, with_lab=True), Damage.HASYS, _NODES),
+    "failing-data-disk": Fault(_each(disks.failing, DATA, with_lab=True), Damage.SERVER, _NODES),
+    "read-only-system-disk": Fault(_each(disks.read_only, SYSTEM, with_lab=True), Damage.HASYS),
+    "read-only-data-disk": Fault(_each(disks.read_only, DATA, with_lab=True), Damage.SERVER, _NODES),
+    "hung-disks": Fault(_each(disks.hung, SYSTEM, DATA), Damage.SERVER),
+    "slow-disks": Fault(_each(disks.slow, SYSTEM, DATA)),
+    "full-system-disk": Fault(_each(disks.full, SYSTEM)),
+    "full-data-disk": Fault(_each(disks.full, DATA), targets=_NODES),
+    "no-system-inodes": Fault(_each(disks.without_inodes, SYSTEM)),
+    "no-data-inodes": Fault(_each(disks.without_inodes, DATA), targets=_NODES),
+    "memory-pressure": Fault(_each(memory.pressure)),
+    **{f"hung-{n}": Fault(_each(_hung_if_present, role), targets=on) for n, (role, _, on) in _PROCESSES.items()},
+    **{f"failing-{n}": Fault(_each(processes.failing, role), harm, on) for n, (role, harm, on) in _PROCESSES.items()},
+    "packet-loss": Fault(_each(network.lossy)),
+    "small-mtu": Fault(_each(network.small_mtu), Damage.VOTE),
+    "small-public-mtu": Fault(_each(partial(network.small_mtu, networks=[0])), targets=_NODES),
+    "rate-limit": Fault(_rate_limit, targets=(TIEBREAKER,)),
+    "switch-reboot": Fault(_switch_reboot, targets=(ACTIVE,), keeps_processes=True),
+    **{f"stun-{seconds}s": Fault(partial(_stun, seconds)) for seconds in (1, 2, 10, 30)},
+    "clock-hours-ahead": Fault(_each(clocks.wrong, 9 * _HOUR)),
+    "clock-years-ahead": Fault(_each(clocks.wrong, 12 * _YEAR)),
+    "clock-years-behind": Fault(_each(clocks.wrong, -8 * _YEAR)),
+    "expired-certificate": Fault(_expired_certificate, Damage.VOTE),
+}
