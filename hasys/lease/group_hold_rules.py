@@ -56,9 +56,9 @@ EXTENSION_DESCRIPTIONS = {
 class ExpiryAction(Enum):
     """What happens when a node's right to run a group expires."""
 
-    FENCE = "the group is fenced"
+    FENCE = "the group is fenced, or frozen if it allows that"
     BLOCK = "the kernel blocks its addresses; nothing is stopped, because no other node may hold the group"
-    FENCE_UNLESS_SOLE_OWNER = "the group is fenced; with a sole-owner record, the kernel only blocks its addresses"
+    FENCE_UNLESS_SOLE_OWNER = "the group is fenced or frozen; with a sole-owner record, only its addresses are blocked"
 
 
 class ProbeEffect(Enum):

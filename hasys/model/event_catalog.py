@@ -120,7 +120,8 @@ _REASONS = (
     EventReason(
         "GroupInterrupted", N, "{group} is interrupted on {node}: {cause}",
         meaning="A required resource that was running has failed or is restarting, or its commits are waiting for a "
-        "synchronous standby. The availability report counts downtime from this event, or from the start of the wait.",
+        "synchronous standby, or the guard has frozen the group. The availability report counts downtime from this "
+        "event, or from the start of the wait.",
         measures="the time for which commits have already waited",
         no_advice="Nothing. Later events report the outcome.",
     ),
